@@ -12,10 +12,10 @@ use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use pilgrimage::Broker;
 use pilgrimage::broker::{Once, Produce};
 use pilgrimage::record::{BatchBuilder, Codec, Producer, Record};
-use pilgrimage::storage::{FileCache, LogOptions, PartitionLog, StdDisk};
 use pilgrimage::types::{
     Compression, LeaderEpoch, Offset, Partition, Timestamp, TopicId, TopicName,
 };
+use pilgrimage_storage::{FileCache, LogOptions, PartitionLog, StdDisk};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 

@@ -77,7 +77,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     settings.topics = Some(vec!["orders".into()]);
     settings.url = Some(format!("http://{}/orders", listener.local_addr()?).into());
     settings.key_ordered = Some(true);
-    settings.stable_ids = Some(true);
+    settings.start = Some("latest".into());
     settings.backoff = Some("100ms".into());
     let created = client.create_subscription(&name, &settings).await?;
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use pilgrimage_broker::Scrub;
-use pilgrimage_core::auth::guard::{AllowedHosts, InvalidEntry};
+use pilgrimage_core::auth::guard::AllowedHosts;
 use pilgrimage_core::auth::{AnonymousAccess, Policy};
 use pilgrimage_core::types::{
     BrokerId, InvalidName, InvalidSettings, RoundTrip, TopicPatch, TopicSettings, limits,
@@ -30,7 +30,9 @@ use pilgrimage_core::types::{
 pub use kafka::KafkaListener;
 pub use node_config::{NodeConfig, NodeConfigError, NodeOptions};
 pub(crate) use nodes::PEER_PORT;
+pub use pilgrimage_core::auth::guard::InvalidEntry;
 pub use pilgrimage_kafka::{FollowerReads, JavaCodec};
+pub use pilgrimage_tls::TlsFiles;
 
 /// How log lines look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]

@@ -23,13 +23,14 @@ use pilgrimage_broker::{
 };
 use pilgrimage_cluster::{ClusterSecret, SECRET_FILE_NAME, SecretError, reachable};
 use pilgrimage_core::auth::guard::InvalidEntry;
-use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::tasks::{Tasks, Unfinished};
+use pilgrimage_core::tasks::{Tasks, boxed};
 use pilgrimage_core::types::{AddressRange, InvalidSettings};
 use pilgrimage_http::{self as http, App, serve};
-use pilgrimage_tls::{Tls, TlsError};
+use pilgrimage_tls::Tls;
 
 pub use logging::log_to_stderr;
+pub use pilgrimage_core::tasks::Unfinished;
+pub use pilgrimage_tls::TlsError;
 
 /// Why a node did not start, or did not end well.
 #[derive(Debug, thiserror::Error)]
@@ -168,6 +169,7 @@ impl Running {
         let NodeConfig {
             base,
             bootstrap_expect,
+            finalize_without,
             auth,
             tls,
             master_keys,
@@ -208,6 +210,7 @@ impl Running {
         };
         let mut extra = ExtraOptions::default();
         extra.bootstrap_expect = bootstrap_expect;
+        extra.finalize_without = finalize_without;
         extra.master_keys = master_keys;
         extra.push_allow = push_allow;
         extra.push_hosts = push_hosts;

@@ -127,3 +127,17 @@ tests:
         eval_time: 6m
         exp_samples:
           - { labels: '{alertname="QueueHasDeadLetters"}', value: 1 }
+
+  - name: unfinished work raises its alert long before writes are refused, and a short backlog raises none
+    interval: 1m
+    input_series:
+      - { series: 'up{job="pilgrimage",instance="a"}', values: 1x10 }
+      - { series: 'pilgrimage_held_bytes{job="pilgrimage",instance="a"}', values: 300x10 }
+      - { series: 'pilgrimage_held_bytes{job="pilgrimage",instance="b"}', values: 0 0 0 900 900 900 900 0x3 }
+      - { series: 'pilgrimage_held_limit_bytes{job="pilgrimage",instance="a"}', values: 1000x10 }
+      - { series: 'pilgrimage_held_limit_bytes{job="pilgrimage",instance="b"}', values: 1000x10 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="UnfinishedWorkFillsDisk",instance="a"}', value: 1 }

@@ -45,6 +45,10 @@ Exit codes:
   8  the job was cancelled
   9  the job has not ended yet";
 
+/// The hint for a refusal that an older node gives.
+pub(crate) const NEEDED_VERSION: &str =
+    "this command needs the URL of a node of version 0.8.0 or later";
+
 /// Why a command did not do what it was asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Failure {
@@ -127,17 +131,10 @@ impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let exit = match &error {
             ClientError::Address { .. } => Exit::Usage,
-            ClientError::Connect { .. } => Exit::Unavailable,
+            ClientError::Connect { .. } | ClientError::Tls { .. } => Exit::Unavailable,
             ClientError::Problem { problem, .. } => exit_of(problem.code),
-            ClientError::Console { .. }
-            | ClientError::Unexpected { .. }
-            | ClientError::Batch { .. }
-            | ClientError::OutOfOrder { .. }
-            | ClientError::Source(_)
-            | ClientError::Encode(_)
-            // What was asked for may have happened.
-            | ClientError::Timeout { .. }
-            | ClientError::Transport { .. } => Exit::Failed,
+            // After a timeout or a broken connection, the request may have had its effect.
+            _ => Exit::Failed,
         };
         let hint = hint_for(&error);
         let message = match &error {
@@ -207,6 +204,7 @@ fn hint_for(error: &ClientError) -> Option<String> {
                 "free space on the node's disk, or trim or delete topics; reads still work"
             }
             Code::Forbidden => "`pilgrimage whoami` shows your user and roles",
+            Code::RouteNotFound | Code::MethodNotAllowed => NEEDED_VERSION,
             Code::HostNotAllowed => {
                 "use one of the node's own addresses, or start it with --allowed-hosts"
             }

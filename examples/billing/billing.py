@@ -47,7 +47,6 @@ def join(client: Client, customer: str, url: str, secret: str, event_types: list
         url=url,
         secret=secret,
         start="latest",
-        stable_ids=True,
         pause_after="3d",
     )
 

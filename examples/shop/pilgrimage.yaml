@@ -9,7 +9,6 @@ subscriptions:
   warehouse:
     topics: [orders]
     start: latest
-    stable_ids: true
     url: {env: WAREHOUSE_URL}
     filter: {json: ['/type:"paid"']}
 users:

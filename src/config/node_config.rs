@@ -17,7 +17,7 @@ use super::{
 use pilgrimage_broker::autoscaler::Scaler;
 use pilgrimage_broker::shutdown::{DEFAULT_TIMEOUT, MAX_TIMEOUT};
 use pilgrimage_broker::{AuthOptions, ObjectStoreOptions};
-use pilgrimage_core::types::{AddressRange, HostPattern, InvalidAddressRange, Secret};
+use pilgrimage_core::types::{AddressRange, BrokerId, HostPattern, InvalidAddressRange, Secret};
 use pilgrimage_metadata::{EncryptionError, MasterKeys};
 use pilgrimage_tls::TlsFiles;
 
@@ -30,6 +30,8 @@ pub struct NodeOptions {
     pub base: Options,
     /// Founds a cluster only when this many nodes, this one and those of `join`, all confirm that they have none.
     pub bootstrap_expect: Option<u32>,
+    /// Nodes that are lost for good. The upgrade of data from before 0.8.0 does not wait for them.
+    pub finalize_without: Option<Vec<BrokerId>>,
     /// Requires credentials. Default: true for a listener beyond loopback without `allow_anonymous`, and with OIDC or
     /// `tls_client_ca`.
     pub auth: Option<bool>,
@@ -99,6 +101,8 @@ pub struct NodeOptions {
     pub object_store: Option<String>,
     /// Rebuilds the cluster from the object store, if this node would otherwise found one. Default false.
     pub restore: Option<bool>,
+    /// See [`ObjectStoreOptions::accept_data_loss`]. Default false.
+    pub accept_data_loss: Option<bool>,
     /// The time between two restore points, from one second to one day. Default 60 seconds.
     #[serde(default, deserialize_with = "units::duration")]
     pub upload_interval: Option<Duration>,
@@ -118,6 +122,7 @@ pub struct NodeOptions {
 /// The keys of the file that are not those of [`Options`].
 const OWN_KEYS: &[&str] = &[
     "bootstrap_expect",
+    "finalize_without",
     "auth",
     "allow_plaintext",
     "admin_password_file",
@@ -149,6 +154,7 @@ const OWN_KEYS: &[&str] = &[
     "kafka_java_codec",
     "object_store",
     "restore",
+    "accept_data_loss",
     "upload_interval",
     "object_store_cache_bytes",
     "reclaim_generation",
@@ -209,6 +215,7 @@ impl NodeOptions {
         Self {
             base: self.base.over(below.base),
             bootstrap_expect: self.bootstrap_expect.or(below.bootstrap_expect),
+            finalize_without: self.finalize_without.or(below.finalize_without),
             auth: self.auth.or(below.auth),
             allow_plaintext: self.allow_plaintext.or(below.allow_plaintext),
             admin_password: self.admin_password,
@@ -242,6 +249,7 @@ impl NodeOptions {
             kafka_java_codec: self.kafka_java_codec.or(below.kafka_java_codec),
             object_store: self.object_store.or(below.object_store),
             restore: self.restore.or(below.restore),
+            accept_data_loss: self.accept_data_loss.or(below.accept_data_loss),
             upload_interval: self.upload_interval.or(below.upload_interval),
             object_store_cache_bytes: self
                 .object_store_cache_bytes
@@ -315,6 +323,8 @@ pub struct NodeConfig {
     pub base: Config,
     /// See [`NodeOptions::bootstrap_expect`].
     pub bootstrap_expect: Option<u32>,
+    /// See [`NodeOptions::finalize_without`].
+    pub finalize_without: Vec<BrokerId>,
     /// How callers are authenticated; none if they are not.
     pub auth: Option<AuthOptions>,
     /// The listener's certificate; none for plain HTTP.
@@ -377,6 +387,7 @@ impl NodeConfig {
         Ok(Self {
             master_keys,
             bootstrap_expect: options.bootstrap_expect,
+            finalize_without: options.finalize_without.clone().unwrap_or_default(),
             push_allow: push_allow(&options)?,
             push_hosts: push_hosts(&options)?,
             scaler: scaler::scaler(&options)?,
@@ -486,6 +497,7 @@ impl From<Config> for NodeConfig {
         Self {
             base,
             bootstrap_expect: None,
+            finalize_without: Vec::new(),
             auth: None,
             tls: None,
             master_keys: None,

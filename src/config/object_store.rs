@@ -18,9 +18,11 @@ pub(super) fn options(
     memory: MemoryPlan,
 ) -> Result<Option<ObjectStoreOptions>, NodeConfigError> {
     let restore = given.restore == Some(true);
+    let accept_data_loss = given.accept_data_loss == Some(true);
     let Some(url) = &given.object_store else {
         let dependent = [
             ("restore", restore),
+            ("accept_data_loss", accept_data_loss),
             ("reclaim_generation", given.reclaim_generation.is_some()),
             ("upload_interval", given.upload_interval.is_some()),
             (
@@ -38,6 +40,7 @@ pub(super) fn options(
     let url = url.map_err(|error| invalid("object_store", format!("is not valid: {error}")))?;
     let mut options = ObjectStoreOptions::new(url);
     options.restore = restore;
+    options.accept_data_loss = accept_data_loss;
     options.cache_bytes = memory.cache(options.cache_bytes as usize) as u64;
     options.reclaim_generation = given.reclaim_generation;
     if let Some(interval) = given.upload_interval {
@@ -93,6 +96,7 @@ mod tests {
         for (file, why) in [
             ("object_store = 'bucket'", "object_store is not valid"),
             ("restore = true", "restore needs object_store"),
+            ("accept_data_loss = true", "accept_data_loss needs"),
             ("reclaim_generation = 1", "reclaim_generation needs"),
             ("shutdown_timeout = '2h'", "between 1s and 1h"),
             ("upload_interval = '5s'", "upload_interval needs"),

@@ -186,15 +186,12 @@ fn admin_password(options: &NodeOptions) -> Result<Option<Secret>, NodeConfigErr
     }
 }
 
-/// Only line ends are removed: spaces may be part of a password.
 fn read_password(path: &Path) -> io::Result<Secret> {
     let invalid = |why| io::Error::new(io::ErrorKind::InvalidData, why);
     let text = text_file::read(path)?;
-    match text.trim_end_matches(['\r', '\n']) {
+    match text_file::trim_secret(&text) {
         "" => Err(invalid("the file is empty")),
-        line if line.contains(['\r', '\n', '\0']) => {
-            Err(invalid("the file must hold one line of text"))
-        }
+        line if line.contains(['\r', '\n']) => Err(invalid("the file must hold one line of text")),
         line => Ok(line.into()),
     }
 }

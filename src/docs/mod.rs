@@ -87,6 +87,9 @@ pub mod kubernetes {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("definitions.md"))]
 pub mod definitions {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("previews.md"))]
+pub mod previews {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("security.md"))]
 pub mod security {}
 
@@ -201,17 +204,3 @@ pub mod levels {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/verification.md"))]
 pub mod verification {}
-
-// Merged into other pages. Programs may still name these modules.
-
-#[doc(hidden)]
-pub mod sharing {}
-
-#[doc(hidden)]
-pub mod clocks {}
-
-#[doc(hidden)]
-pub mod kafka_transactions {}
-
-#[doc(hidden)]
-pub mod topic_schemas {}

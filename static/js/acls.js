@@ -3,6 +3,7 @@
 import * as api from "./api.js";
 import { FormError, formDialog } from "./dialog.js";
 import { field, h, iconButton, select, toast } from "./dom.js";
+import { actionPreview } from "./preview.js";
 import { ROLES, checkboxes, securityPage, textInput } from "./security.js";
 
 /** @typedef {{ id: string, principal: string, effect: string, operations: string[], resource: string, name: string, kafka_operation?: string }} Acl */
@@ -81,14 +82,15 @@ function addDialog(done) {
  * @param {() => void} done
  */
 function deleteDialog(acl, done) {
+  const preview = actionPreview("delete", "acl", acl.id);
   formDialog({
     title: "Delete this ACL?",
     intro: `The rule “${summaryOf(acl)}” stops applying, also to open streams.`,
-    content: [],
+    content: preview.element,
     action: "Delete ACL",
     kind: "danger",
     async submit() {
-      await api.deleteAcl(acl.id);
+      await preview.run((query) => api.deleteAcl(acl.id, query));
       toast("ACL deleted.");
       done();
     },

@@ -106,6 +106,15 @@ export function recordsPath(topic, partition) {
   return partition === null ? `${topicPath(topic)}/records` : `${topicPath(topic)}/partitions/${partition}/records`;
 }
 
+/**
+ * What a step would give up, and why the node would refuse it. Nothing is changed.
+ * @param {{ action: string, kind: string, name: string, settings?: object }} step
+ * @param {AbortSignal} [signal]
+ */
+export async function dryRun(step, signal) {
+  return (await json("POST", "/v1/dry-run", { body: JSON.stringify({ step }), signal })).body;
+}
+
 /** The node, its load and its storage. */
 export async function node(signal) {
   return (await json("GET", "/v1/node", { signal })).body;
@@ -143,13 +152,13 @@ export async function createTopic(name, settings) {
 }
 
 /** Changes settings of a topic. */
-export async function changeTopic(name, settings) {
-  return (await json("PATCH", topicPath(name), { body: JSON.stringify(settings) })).body;
+export async function changeTopic(name, settings, query) {
+  return (await json("PATCH", topicPath(name), { query, body: JSON.stringify(settings) })).body;
 }
 
 /** Deletes a topic and all of its records. */
-export async function deleteTopic(name) {
-  await json("DELETE", topicPath(name));
+export async function deleteTopic(name, query) {
+  await json("DELETE", topicPath(name), { query });
 }
 
 /** Seals and compacts a topic; returns what was removed. */
@@ -208,13 +217,13 @@ export async function heldBy(node, { limit, page_token, signal }) {
 }
 
 /** Makes a node give everything away, or keep what it has. */
-export async function drain(node, wanted) {
-  await json(wanted ? "POST" : "DELETE", `${nodePath(node)}/drain`);
+export async function drain(node, wanted, query) {
+  await json(wanted ? "POST" : "DELETE", `${nodePath(node)}/drain`, { query });
 }
 
 /** Gives what a node has to another one (`null`: to whichever), and has it forgotten. */
-export async function replaceNode(node, by) {
-  await request("PUT", `${nodePath(node)}/replacement`, { body: JSON.stringify(by === null ? {} : { by }) });
+export async function replaceNode(node, by, query) {
+  await request("PUT", `${nodePath(node)}/replacement`, { query, body: JSON.stringify(by === null ? {} : { by }) });
 }
 
 /** Forgets a node that holds nothing and is not at work. */
@@ -286,8 +295,8 @@ export async function group(name, signal) {
 }
 
 /** Forgets a group or, with a topic, how far it is there. */
-export async function deleteGroup(name, topic) {
-  await json("DELETE", groupPath(name), { query: { topic } });
+export async function deleteGroup(name, topic, query) {
+  await json("DELETE", groupPath(name), { query: { topic, ...query } });
 }
 
 /** The queues, by name, and why some may be `missing`. */
@@ -303,7 +312,7 @@ export async function queue(name, signal) {
 /** @typedef {{ held_by?: string, detail?: string, hint?: string, due: number, oldest_due_ms?: number, busy_workers: number, idle_workers: number }} QueueReport */
 
 /**
- * What holds a queue back, and its workers. There may be no report below cluster level 9, or while a partition is offline.
+ * What holds a queue back, and its workers. There may be no report while a partition is offline.
  * @param {string} name
  * @param {AbortSignal} signal
  * @returns {Promise<QueueReport | undefined>}
@@ -313,8 +322,8 @@ export function queueReport(name, signal) {
 }
 
 /** Makes a queue, or changes settings of one that is there; `created` says which. */
-export async function putQueue(name, settings) {
-  const { status } = await json("PUT", queuePath(name), { body: JSON.stringify(settings) });
+export async function putQueue(name, settings, query) {
+  const { status } = await json("PUT", queuePath(name), { query, body: JSON.stringify(settings) });
   return { created: status === 201 };
 }
 
@@ -328,19 +337,33 @@ export async function controlQueue(name, action) {
 }
 
 /** Forgets a queue. */
-export async function deleteQueue(name) {
-  await json("DELETE", queuePath(name));
+export async function deleteQueue(name, query) {
+  await json("DELETE", queuePath(name), { query });
 }
 
-/** Sends at most `max` dead letters back; answers how many went. */
-export async function redrive(name, max) {
-  return (await json("POST", `${queuePath(name)}/redrive`, { body: JSON.stringify({ max }) })).body.redriven;
+/**
+ * Redrives at most `max` dead letters in short requests, and returns how many.
+ * @param {string} path The route of the queue or subscription.
+ * @param {number} max
+ * @returns {Promise<number>}
+ */
+export async function redriveAt(path, max) {
+  let total = 0;
+  for (let until = "now"; until; ) {
+    const { body } = await json("POST", `${path}/redrive`, { headers: { "Pilgrimage-Until": until }, body: JSON.stringify({ max: max - total }) });
+    total += body.redriven;
+    until = body.until;
+  }
+  return total;
 }
+
+/** @type {(name: string, max: number) => Promise<number>} */
+export const redrive = (name, max) => redriveAt(queuePath(name), max);
 
 /** Sets offsets of a group, or of a queue; with `dry_run` it only says what would happen. */
-export async function resetOffsets({ group: name, queue }, request, signal) {
+export async function resetOffsets({ group: name, queue }, request, signal, query) {
   const path = name === undefined ? queuePath(queue) : groupPath(name);
-  return (await json("PUT", `${path}/offsets`, { body: JSON.stringify(request), signal })).body.offsets;
+  return (await json("PUT", `${path}/offsets`, { query, body: JSON.stringify(request), signal })).body.offsets;
 }
 
 /** The caller's name, roles and authentication method. */
@@ -386,8 +409,8 @@ export async function putUser(name, patch) {
 }
 
 /** Deletes a user with all API keys and ACLs. */
-export async function deleteUser(name) {
-  await json("DELETE", userPath(name));
+export async function deleteUser(name, query) {
+  await json("DELETE", userPath(name), { query });
 }
 
 /** All API keys, without their secrets. */
@@ -415,8 +438,8 @@ export async function rotateApiKey(id, rotation) {
 }
 
 /** Revokes an API key. */
-export async function deleteApiKey(id) {
-  await json("DELETE", `/v1/api-keys/${encodeURIComponent(id)}`);
+export async function deleteApiKey(id, query) {
+  await json("DELETE", `/v1/api-keys/${encodeURIComponent(id)}`, { query });
 }
 
 /** All ACLs. */
@@ -432,6 +455,6 @@ export async function createAcl(rule) {
 }
 
 /** Deletes an ACL. */
-export async function deleteAcl(id) {
-  await json("DELETE", `/v1/acls/${encodeURIComponent(id)}`);
+export async function deleteAcl(id, query) {
+  await json("DELETE", `/v1/acls/${encodeURIComponent(id)}`, { query });
 }

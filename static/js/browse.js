@@ -43,6 +43,8 @@ export function browse(root, signal, topic, partitions) {
   const value = h("input", { type: "text", name: "filter-value", autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
   const text = h("input", { type: "search", name: "text", placeholder: "Text in key, value or headers", autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
   const decoding = decodeChoice();
+  const copies = h("input", { type: "checkbox", name: "redriven", onchange: () => guarded(read) });
+  const choices = [h("label", { class: "check" }, copies, "Show redriven copies"), decoding.element];
   const offsetField = field("Offset", offset);
   const momentField = field("Time", moment);
   const valueField = field("Filter value", value);
@@ -84,6 +86,7 @@ export function browse(root, signal, topic, partitions) {
     const at = Date.parse(param("time"));
     if (!Number.isNaN(at)) moment.value = time(at).slice(0, 19).replace(" ", "T");
     decoding.control.checked = param("decode") !== "false";
+    copies.checked = param("redriven") === "true";
   }
 
   function writeAddress() {
@@ -92,6 +95,7 @@ export function browse(root, signal, topic, partitions) {
       ...Object.fromEntries(linked.map(({ name, control, usual }) => [name, control.value === usual || control.parentElement?.hidden ? "" : control.value])),
       time: momentField.hidden ? "" : at.toJSON() ?? "",
       decode: decoding.control.checked ? "" : "false",
+      redriven: copies.checked ? "true" : "",
     });
   }
 
@@ -172,7 +176,7 @@ export function browse(root, signal, topic, partitions) {
       rest = await stepBack(wanted, rest, window, goal - shown.length);
       window = Math.min(2 * window, SEARCH_WINDOW.max);
       if (shown.length === before && !wanted.filter && !corrupt) {
-        for (const [p, range] of rest) range.end = await endBeforeGap(topic.name, p, range, window, wanted.signal);
+        for (const [p, range] of rest) range.end = await endBeforeGap(topic.name, p, range, window, wanted);
       }
       showProgress(wanted, rest);
       // Without a filter, a step falls short if compaction has removed records.
@@ -275,6 +279,7 @@ export function browse(root, signal, topic, partitions) {
       partition: partition.value() ?? (topic.partitions === 1 ? 0 : null),
       limit: Number(limit.value),
       decode: decoding.control.checked,
+      redriven: copies.checked || undefined,
       filter: text.value === "" && exact === null ? null : { ...exact, text: text.value },
     };
     const all = await api.partitions(topic.name, current);
@@ -291,7 +296,7 @@ export function browse(root, signal, topic, partitions) {
       if (!/^\d+$/.test(offset.value.trim())) throw new Error("Enter the offset as a whole number, such as 42.");
       return forward(wanted, offset.value.trim());
     }
-    if (PARTITIONS_AT_ONCE < chosen.length && !wanted.filter) return merged(wanted, newestFirst(topic.name, wanted.ranges, wanted.decode));
+    if (PARTITIONS_AT_ONCE < chosen.length && !wanted.filter) return merged(wanted, newestFirst(topic.name, wanted.ranges, wanted));
     return backward(wanted, wanted.ranges);
   }
 
@@ -311,6 +316,6 @@ export function browse(root, signal, topic, partitions) {
   decoding.control.addEventListener("change", () => guarded(read));
   readAddress();
   arrange();
-  root.append(form, progress, h("div", { class: "list-head" }, summary, h("div", { class: "row" }, decoding.element, save)), card, state, foot);
+  root.append(form, progress, h("div", { class: "list-head" }, summary, h("div", { class: "row" }, choices, save)), card, state, foot);
   guarded(read);
 }

@@ -40,7 +40,7 @@ async function latestRecord(topic, key, partition, signal) {
  */
 function lookupCard(signal, topic) {
   const key = h("input", { type: "search", name: "key", autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
-  const partition = partitionChoice(topic.partitions, "By key");
+  const partition = partitionChoice(topic.partitions);
   const result = h("div", { class: "key-result", "aria-live": "polite" });
   let latest = 0;
   async function lookUp(/** @type {Event} */ event) {

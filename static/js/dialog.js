@@ -48,20 +48,22 @@ export function formDialog({ title, intro, content, action, kind = "primary", ca
 }
 
 /**
- * Deletes a `noun` (topic, group, queue, user, subject) by `remove()` once its name has been typed, and goes to the
- * page `list`.
+ * Deletes a `noun` (topic, group, queue, user, subject) by `remove(query)` once its name has been typed, and goes to the
+ * page `list`. A `preview` is shown, and gives the query its condition.
+ * @param {{ noun: string, name: string, intro: string, list?: string, remove: (query?: any) => Promise<unknown>,
+ *   preview?: ReturnType<typeof import("./preview.js").actionPreview> }} options
  */
-export function deletionDialog({ noun, name, intro, remove, list = `${noun}s` }) {
+export function deletionDialog({ noun, name, intro, preview, remove, list = `${noun}s` }) {
   const typed = h("input", { type: "text", name: "confirm", autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
   formDialog({
     title: `Delete ${name}?`,
     intro,
-    content: field(`Type the ${noun}'s name to confirm`, typed),
+    content: [preview?.element, field(`Type the ${noun}'s name to confirm`, typed)],
     action: `Delete ${noun}`,
     kind: "danger",
     async submit() {
       if (typed.value.trim() !== name.trim()) throw new FormError(`Type “${name}” to delete it.`, typed);
-      await remove();
+      await (preview ? preview.run(remove) : remove());
       toast(`${noun[0].toUpperCase()}${noun.slice(1)} ${name} deleted.`);
       location.hash = `#/${list}`;
     },

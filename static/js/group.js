@@ -11,6 +11,7 @@ import { groupId } from "./group_id.js";
 import { doneOf, groupFindings, groupStateOf, lagOf, learn, memberName, placeOf, usesKafka } from "./groups.js";
 import { HOUR, groupRecorder } from "./history.js";
 import { pace } from "./pace.js";
+import { actionPreview } from "./preview.js";
 import { decode, recordFacts } from "./record.js";
 import { resetDialog } from "./reset.js";
 import { may, mayAny } from "./session.js";
@@ -120,20 +121,22 @@ export function group(root, signal, name) {
       noun: "group",
       name: groupId(name),
       intro: found.members.length === 0
-        ? `This deletes the group's committed offsets in ${plural(found.offsets.length, "partition")}. A new group with this name starts without offsets. The topics are not changed.`
+        ? "A new group with this name starts without offsets. The topics are not changed."
         : `The group has ${plural(found.members.length, "member")}: stop ${found.members.length === 1 ? "it" : "them"} first, or it cannot be deleted.`,
-      remove: () => api.deleteGroup(name),
+      preview: actionPreview("delete", "group", name),
+      remove: (query) => api.deleteGroup(name, undefined, query),
     });
   }
   function forget(topic) {
+    const preview = actionPreview("delete", "group", name, { topic });
     formDialog({
       title: `Delete offsets in ${topic}?`,
       intro: `Group ${groupId(name)} will no longer report lag in ${topic}. A member that subscribes to the topic again starts without offsets.`,
-      content: [],
+      content: preview.element,
       action: "Delete offsets",
       kind: "danger",
       async submit() {
-        await api.deleteGroup(name, topic);
+        await preview.run((query) => api.deleteGroup(name, topic, query));
         toast(`Offsets of ${groupId(name)} in ${topic} deleted.`);
         load();
       },

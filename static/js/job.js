@@ -3,7 +3,7 @@
 import { formDialog } from "./dialog.js";
 import { button, copyText, denied, failure, h, notice, poll, sentence, setText, stateDot, toast } from "./dom.js";
 import { count, span, time } from "./format.js";
-import { ID_FORMAT, cancelJob, decodeJob, followJob, hasEnded, isTemporary, parseId, readJob, readJobWithInput } from "./job_api.js";
+import { ID_FORMAT, cancelJob, decodeJob, followJob, hasEnded, isTemporary, parseId, readJob } from "./job_api.js";
 import { progressCard } from "./job_progress.js";
 import { mayRetry, retryDialog } from "./job_retry.js";
 import { jobKey, jobState, jobValue, toSeconds } from "./job_table.js";
@@ -15,7 +15,7 @@ import { may } from "./session.js";
 /** @typedef {import("./job_api.js").Job} Job */
 
 const STATE_EVENTS = ["start", "retrying", "resumed"];
-/** The stream has no event for a job that becomes due, and that of an older node has none for a retry. */
+/** The stream has no event for a job that becomes due. */
 const POLL_MS = 2000;
 
 /** @type {(id: string) => HTMLElement[]} An id that wraps between its numbers. */
@@ -108,7 +108,8 @@ export function job(root, signal, queue, id) {
     if (facts.textContent !== rows.map((row) => row.textContent).join("")) facts.replaceChildren(...rows);
     if (shown === null) input.append(valueOr(jobValue(now.input, now.input_base64), place, "No input is stored."));
     if (now.result === undefined || shown?.result !== now.result) {
-      const absent = now.result_expired ? `The result has expired. The retention of ${queue}.results has deleted it.` : "No result is stored.";
+      const unstored = now.result_error === undefined ? "No result is stored." : `No result is stored: ${now.result_error}`;
+      const absent = now.result_expired ? `The result has expired. The retention of ${queue}.results has deleted it.` : unstored;
       result.replaceChildren(valueOr(jobValue(now.result), place, absent));
     }
     shown = now;
@@ -159,7 +160,7 @@ export function job(root, signal, queue, id) {
     const own = ++reads;
     try {
       // An input can be large, and never changes.
-      const now = await (shown === null ? readJobWithInput : readJob)(queue, id, signal);
+      const now = await readJob(queue, id, signal, shown === null ? { input: true } : {});
       if (own < newestShown) return;
       newestShown = own;
       if (shown === null) follow();
@@ -172,7 +173,6 @@ export function job(root, signal, queue, id) {
         for (const part of [state.element, actions, body]) part.hidden = true;
       }
       if (error.notFound) errors.replaceChildren(notice("empty", "There is no such job", sentence(error.message), back));
-      else if (error.status === 409) errors.replaceChildren(notice("empty", "Jobs are not available", sentence(error.message), back));
       else errors.replaceChildren(failure("The job could not be read", error));
     }
   }

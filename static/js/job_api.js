@@ -8,7 +8,8 @@ import { pathOf } from "./single_messages.js";
 /**
  * @typedef {{
  *   id: string, state: string, key?: string, key_base64?: string, attempt?: number, due?: number, started_at?: number, ended_at?: number,
- *   input?: string, input_base64?: string, result?: string, result_expired?: boolean, last_error?: string, stack?: string, retried_as?: string,
+ *   input?: string, input_base64?: string, result?: string, result_error?: string, result_expired?: boolean, last_error?: string,
+ *   stack?: string, retried_as?: string,
  * }} Job `input` and `result` are JSON text, because parsing would round their numbers.
  * @typedef {{ name: string, data: string, id?: string }} JobEvent
  */
@@ -46,10 +47,6 @@ export function decodeJob(text) {
 
 /** @type {(queue: string, id: string, signal: AbortSignal, query?: object) => Promise<Job>} */
 export const readJob = async (queue, id, signal, query) => decodeJob(await (await request("GET", jobPath(queue, id), { query, signal })).text());
-
-/** @type {(queue: string, id: string, signal: AbortSignal) => Promise<Job>} Behind a load balancer, an older node may refuse `input`. */
-export const readJobWithInput = (queue, id, signal) => readJob(queue, id, signal, { input: true })
-  .catch((error) => (error.status === 400 ? readJob(queue, id, signal) : Promise.reject(error)));
 
 /** @type {(queue: string, id: string) => Promise<Job>} A job that has ended comes back as it is. */
 export const cancelJob = async (queue, id) => decodeJob(await (await request("POST", `${jobPath(queue, id)}/cancel`)).text());

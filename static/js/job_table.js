@@ -48,6 +48,7 @@ const line = (value) => (value === undefined ? "" : preview(value));
 /** @type {(job: Job) => string} */
 function outcomeOf(job) {
   if (job.state !== "done") return job.last_error ?? "";
+  if (job.result_error !== undefined) return `No result: ${job.result_error}`;
   return job.result_expired ? "The result has expired." : line(jobValue(job.result));
 }
 

@@ -1,7 +1,7 @@
 // The jobs on a queue's page, by state and key, and the form that opens any job.
 
 import { param, setParams } from "./address.js";
-import { announce, button, failure, field, h, sentence, setText } from "./dom.js";
+import { announce, button, failure, field, h, setText } from "./dom.js";
 import { count, plural } from "./format.js";
 import { ID_FORMAT, listJobs, parseId } from "./job_api.js";
 import { retryDialog } from "./job_retry.js";
@@ -20,8 +20,6 @@ const PAGE = 25;
 const POLL_MS = 3000;
 /** A long search is repeated only after so many times its duration. */
 const SEARCH_BACKOFF = 4;
-/** How often a cluster whose level is too low is checked again. */
-const LEVEL_POLL_MS = 60_000;
 
 /**
  * The choice of a state and a key. The address keeps it, so it outlasts a visit to a job.
@@ -68,7 +66,7 @@ function openForm(queue) {
 
 /**
  * The section of jobs. It is hidden from a user who may not read the queue's topics. Without the right to read
- * the results, or below cluster level 9, it has no filters and lists the running and retrying jobs.
+ * the results, it has no filters and lists the running and retrying jobs.
  * @param {string} queue
  * @param {AbortSignal} signal
  */
@@ -78,7 +76,7 @@ export function jobsCard(queue, signal) {
   /** @type {string | undefined} */
   let next;
   let [dueAt, reads, seesErrors] = [0, 0, true];
-  let [isFiltered, mayFilter, filtersRefusedAt] = [false, false, -Infinity];
+  let [isFiltered, mayFilter] = [false, false];
 
   const filters = jobFilters(search);
   const [basic, filtered] = [basicTable(queue), filteredTable(queue, retry)];
@@ -137,7 +135,6 @@ export function jobsCard(queue, signal) {
     setText(where, `Page ${count(tokens.length + 1)}`);
     setText(note, jobs.length === 0 ? whyEmpty() : seesErrors ? "" : "Last errors need the read permission on the dead-letter topic.");
     errors.replaceChildren();
-    form.hidden = false;
   }
 
   /** @returns {Promise<void>} */
@@ -145,7 +142,7 @@ export function jobsCard(queue, signal) {
     const [own, began] = [++reads, performance.now()];
     dueAt = Infinity;
     // A page token belongs to one kind of list.
-    if (tokens.length === 0) isFiltered = mayFilter && filtersRefusedAt + LEVEL_POLL_MS <= began;
+    if (tokens.length === 0) isFiltered = mayFilter;
     try {
       const { jobs, token } = await listJobs(queue, { ...(isFiltered && filters.query), limit: PAGE, page_token: tokens.at(-1) }, signal);
       if (own !== reads) return;
@@ -158,20 +155,12 @@ export function jobsCard(queue, signal) {
       const error = /** @type {import("./api.js").ApiError} */ (cause);
       // A token is refused once its topic has left the queue.
       if (error.status === 400 && tokens.splice(0).length !== 0) return read();
-      const isLevelTooLow = error.status === 409;
-      // An older node refuses the filters with 400.
-      if (isFiltered && (isLevelTooLow || (error.status === 400 && filters.query.key === ""))) {
-        filtersRefusedAt = performance.now();
-        tokens.length = 0;
-        return read();
-      }
       filters.element.hidden = !isFiltered;
       card.hidden = true;
       pager.hidden = true;
-      form.hidden = isLevelTooLow;
-      setText(note, isLevelTooLow ? sentence(error.message) : "");
-      errors.replaceChildren(isLevelTooLow ? "" : failure("The jobs could not be read", error));
-      dueAt = performance.now() + (isLevelTooLow ? LEVEL_POLL_MS : POLL_MS);
+      setText(note, "");
+      errors.replaceChildren(failure("The jobs could not be read", error));
+      dueAt = performance.now() + POLL_MS;
     }
   }
 

@@ -4,15 +4,14 @@ import * as api from "./api.js";
 import { BASE_URL } from "./base.js";
 import { FormError, formDialog } from "./dialog.js";
 import { button, command, copyText, field, h, iconButton, select, toast } from "./dom.js";
-import { count, parseSpan, time } from "./format.js";
+import { parseSpan, time } from "./format.js";
+import { actionPreview } from "./preview.js";
 import { minute, securityPage, textInput } from "./security.js";
 
 /**
  * @typedef {{ id: string, key?: string, user: string, name: string, created_at: string, expires_at?: string, access_key?: boolean,
  *   subscriptions?: string[], schedules?: string[], sources?: string[], previous_key_expires_at?: number }} ApiKey
  */
-
-const OWNED_NAMED = 10;
 
 /**
  * Shows a new key. It leaves the page with the dialog.
@@ -108,20 +107,16 @@ function rotateDialog({ id, name }, done) {
  * @param {ApiKey} key
  * @param {() => void} done
  */
-function revokeDialog({ id, name, user, subscriptions = [], schedules = [], sources = [] }, done) {
-  const stopped = [...sources.map((one) => `source ${one}`), ...schedules.map((one) => `schedule ${one}`), ...subscriptions.map((one) => `subscription ${one}`)];
-  const more = stopped.length <= OWNED_NAMED ? "" : ` and ${count(stopped.length - OWNED_NAMED)} more`;
+function revokeDialog({ id, name, user }, done) {
+  const preview = actionPreview("delete", "api_key", id);
   formDialog({
     title: `Revoke ${name}?`,
     intro: `Key ${id} of user ${user} stops working, also for open streams. It cannot be undone.`,
-    content: stopped.length === 0 ? [] : [
-      h("p", {}, `This also stops ${stopped.slice(0, OWNED_NAMED).join(", ")}${more}.`),
-      h("p", { class: "hint" }, "Unless the key has leaked, rotate it instead, which keeps them running."),
-    ],
+    content: [preview.element, h("p", { class: "hint" }, "Unless the key has leaked, you can rotate it instead, which stops nothing.")],
     action: "Revoke key",
     kind: "danger",
     async submit() {
-      await api.deleteApiKey(id);
+      await preview.run((query) => api.deleteApiKey(id, query));
       toast(`API key ${name} revoked.`);
       done();
     },

@@ -44,9 +44,9 @@ const newestTime = (/** @type {Tail} */ tail) => tail.records.at(-1)?.timestamp 
  * Merges the partitions backwards by time. `take` returns the next records, newest first.
  * @param {string} topic
  * @param {Map<number, { start: number, end: number }>} ranges Of all partitions.
- * @param {boolean} decoded
+ * @param {{ decode: boolean, redriven?: true }} options
  */
-export function newestFirst(topic, ranges, decoded) {
+export function newestFirst(topic, ranges, { decode: decoded, redriven }) {
   /** @type {Tail[]} */
   const all = [...ranges].map(([partition, { start, end }]) => ({ partition, start, end, window: WINDOW.first, records: [] }));
   const tails = all.filter(({ start, end }) => start < end);
@@ -56,7 +56,7 @@ export function newestFirst(topic, ranges, decoded) {
   async function readLastRecords(/** @type {AbortSignal} */ signal) {
     // A partition that is left out is read from its start, which is right for an empty one.
     const from = tails.map(({ partition, end }) => `${partition}:${end - 1}`).join();
-    const query = { from, decode: decoded, limit: 4 * tails.length, max_bytes: LAST_RECORDS_BYTES };
+    const query = { from, decode: decoded, redriven, limit: 4 * tails.length, max_bytes: LAST_RECORDS_BYTES };
     // A proxy may refuse so long a URL. What is missing is read partition by partition.
     const page = await records(topic, null, query, signal).catch(() => ({ records: [] }));
     const byPartition = new Map(tails.map((tail) => [tail.partition, tail]));
@@ -79,13 +79,13 @@ export function newestFirst(topic, ranges, decoded) {
     while (tail.records.length < count && tail.start < tail.end) {
       const { partition, end, window } = tail;
       const from = Math.max(tail.start, end - window);
-      const read = await pages(topic, { partition, decode: decoded, signal }, String(from), end - from, /** @type {any} */ (end));
+      const read = await pages(topic, { partition, decode: decoded, redriven, signal }, String(from), end - from, /** @type {any} */ (end));
       const found = read.found.filter((record) => Number(record.offset) < end);
       damaged ||= read.damaged;
       tail.records.unshift(...found);
       tail.window = Math.min(2 * window, WINDOW.max);
       tail.end = from;
-      if (found.length === 0 && !read.damaged) tail.end = await endBeforeGap(topic, partition, tail, window, signal);
+      if (found.length === 0 && !read.damaged) tail.end = await endBeforeGap(topic, partition, tail, window, { signal, redriven });
     }
   }
 

@@ -4,6 +4,7 @@ import * as api from "./api.js";
 import { formDialog } from "./dialog.js";
 import { field, select, toast } from "./dom.js";
 import { plural, span } from "./format.js";
+import { actionPreview } from "./preview.js";
 
 /** Where the page of a node is. */
 export function nodeHref(node) {
@@ -34,13 +35,14 @@ export function metadataRole(node) {
 
 /** Asks, then makes a node give everything away. */
 export function drainDialog(node, done) {
+  const preview = actionPreview("drain", "node", node.id);
   formDialog({
     title: `Drain ${node.id}?`,
-    intro: `The node gives up its leaderships now, and its ${plural(node.replicas, "replica")} will move to other nodes, a few at a time. No data is lost, and you can cancel the drain.`,
-    content: [],
+    intro: `The node gives up its leaderships now, and its ${plural(node.replicas, "replica")} will move to other nodes where there are any, a few at a time. You can cancel the drain.`,
+    content: preview.element,
     action: "Drain node",
     async submit() {
-      await api.drain(node.id, true);
+      await preview.run((query) => api.drain(node.id, true, query));
       toast(`Node ${node.id} is draining.`);
       done();
     },
@@ -63,16 +65,17 @@ export function replaceDialog(node, nodes, done) {
   const heirs = nodes.filter((other) => other.number !== node.number && other.status === "active" && !other.draining);
   const heir = select([["", "Any nodes with free space"], ...heirs.map((other) => [other.id, `Node ${other.id}`])], "", { name: "by" });
   const away = node.status === "fenced";
+  const preview = actionPreview("replace", "node", node.id);
   formDialog({
     title: `Replace ${node.id}?`,
     intro: away
       ? `Its replicas are rebuilt from the other replicas, and the node is removed. Do this only if it will not come back: records that no other node has are lost.`
       : `Its replicas move to other nodes. The node is removed once you stop it.`,
-    content: field("Move its replicas to", heir, "To swap one node for another, start the new one with --join first, then choose it here."),
+    content: [preview.element, field("Move its replicas to", heir, "To swap one node for another, start the new one with --join first, then choose it here.")],
     action: "Replace node",
     kind: "danger",
     async submit() {
-      await api.replaceNode(node.id, heir.value === "" ? null : heir.value);
+      await preview.run((query) => api.replaceNode(node.id, heir.value === "" ? null : heir.value, query));
       toast(`Node ${node.id} is being replaced.`);
       done();
     },

@@ -13,6 +13,7 @@ import { placeOf } from "./groups.js";
 import { HOUR, queueRecorder } from "./history.js";
 import { jobsCard } from "./jobs.js";
 import { letterList, reasonsCard, redriveDialog, waitingIn } from "./letters.js";
+import { actionPreview } from "./preview.js";
 import { follow, queueFindings, queueSettings, queueStateOf, settingsDialog } from "./queues.js";
 import { resetDialog } from "./reset.js";
 import { may } from "./session.js";
@@ -107,12 +108,12 @@ export function queue(root, signal, name) {
       settings));
 
   function remove() {
-    const { ready, in_flight: taken, delayed } = found.queue.counts;
     deletionDialog({
       noun: "queue",
       name,
-      intro: `This deletes the queue's delivery state, with ${plural(ready + taken + delayed, "unacknowledged message")}. Its topics are not changed. A running worker creates the queue again and gets those messages, but no finished ones. A queue that you create with this name starts over.`,
-      remove: () => api.deleteQueue(name),
+      intro: "This deletes the queue's delivery state. Its topics are not changed. A running worker creates the queue again with the same settings, and gets the unfinished messages, but no finished ones. A queue that you create with this name starts over.",
+      preview: actionPreview("delete", "queue", name),
+      remove: (query) => api.deleteQueue(name, query),
     });
   }
 
@@ -149,7 +150,7 @@ export function queue(root, signal, name) {
     byKey.update({ topics: now.topics, letterTopics, isEmpty: now.counts.delayed + now.counts.dead + box.letters.length === 0, mayAlter });
     partitions.update(now.partitions);
     const { counts, partitions: _, exits: left, dying, oldest_lock_ms: __, ...told } = now;
-    const ways = Object.entries(EXITS).filter(([key]) => left?.[key]);
+    const ways = Object.entries(EXITS).filter(([key]) => left[key]);
     const listed = facts(ways.map(([key, label]) => [label, count(left[key]), key]));
     if (exits.textContent !== listed.textContent) exits.replaceChildren(listed);
     exitsPart.hidden = ways.length === 0;

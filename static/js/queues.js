@@ -9,6 +9,7 @@ import { FAIRNESS_FIELDS, QUEUE_LIMIT_FIELDS, fairnessFacts, queueLimitFacts } f
 import { count, exactSpan, parseSpan, plural } from "./format.js";
 import { healthFindings } from "./health.js";
 import { letterBox, reasonsOf, sampleOf, waitingCount, waitingIn } from "./letters.js";
+import { settingsPreview } from "./preview.js";
 import { curl, mayAny } from "./session.js";
 import { facts, readCount, readNames, settingsForm } from "./settings.js";
 
@@ -92,12 +93,14 @@ export function queueSettings(queue) {
 /** Changes settings of a queue. */
 export function settingsDialog(queue, done) {
   const form = settingsForm({ ...queue, lock: queue.lock_ms, backoff: queue.backoff_ms, max_backoff: queue.max_backoff_ms, keep_unfinished: String(queue.keep_unfinished) }, FIELDS);
+  const preview = settingsPreview("queue", queue.queue);
   formDialog({
     title: `Settings of ${queue.queue}`,
-    content: form.element,
+    content: [form.element, preview.element],
     action: "Save",
     async submit() {
-      await api.putQueue(queue.queue, form.read());
+      const settings = form.read();
+      await preview.save(settings, (query) => api.putQueue(queue.queue, settings, query));
       toast("Settings saved.");
       done();
     },

@@ -8,7 +8,7 @@ const READ_BYTES = 8 * 1024 * 1024;
 const PAGES = 20;
 
 /**
- * Reads pages of `wanted`, a `partition` (`null`: all), a `filter`, `decode` and a `signal`, from `start` on
+ * Reads pages of `wanted`, a `partition` (`null`: all), a `filter`, `decode`, `redriven` and a `signal`, from `start` on
  * until `most` records are there, the offset `end` is reached, or nothing more comes. Says where to go on,
  * whether that is the log's end (`ended`), and whether records were `damaged` and left out. `maxPages` and `pageBytes`
  * of `wanted` lower the limits.
@@ -17,8 +17,9 @@ export async function pages(topic, wanted, start, most, end = null) {
   const found = [];
   let [at, ended, damaged] = [start, false, false];
   const goesOn = (page) => (end === null ? page < (wanted.maxPages ?? PAGES) : Number.parseInt(at, 10) < end);
+  const bytes = Math.min(READ_BYTES, wanted.pageBytes ?? READ_BYTES);
   for (let page = 0; !ended && found.length < most && goesOn(page); page += 1) {
-    const query = { ...wanted.filter, decode: wanted.decode, from: at, limit: most - found.length, max_bytes: Math.min(READ_BYTES, wanted.pageBytes ?? READ_BYTES) };
+    const query = { ...wanted.filter, decode: wanted.decode, redriven: wanted.redriven, from: at, limit: most - found.length, max_bytes: bytes };
     try {
       const got = await records(topic, wanted.partition, query, wanted.signal);
       found.push(...got.records.map((raw) => ({ ...decode(raw), topic })));
@@ -37,20 +38,20 @@ export async function pages(topic, wanted, start, most, end = null) {
 }
 
 /**
- * Bisects a gap that compaction has left at the end of `range`. Returns an end at most `window` offsets after the
+ * Bisects a gap that compaction or redriven copies have left at the end of `range`. Returns an end at most `window` offsets after the
  * range's last record.
  * @param {string} topic
  * @param {number} partition
  * @param {{start: number, end: number}} range
  * @param {number} window
- * @param {AbortSignal} signal
+ * @param {{signal: AbortSignal, redriven?: true}} wanted
  * @returns {Promise<number>}
  */
-export async function endBeforeGap(topic, partition, range, window, signal) {
+export async function endBeforeGap(topic, partition, range, window, { signal, redriven }) {
   let { start, end } = range;
   while (window < end - start) {
     const middle = Math.floor((start + end) / 2);
-    const { found, damaged } = await pages(topic, { partition, signal }, String(middle), 1, end);
+    const { found, damaged } = await pages(topic, { partition, redriven, signal }, String(middle), 1, end);
     if (damaged || (found.length !== 0 && Number(found[0].offset) < end)) start = middle;
     else end = middle;
   }

@@ -22,7 +22,7 @@ export async function recordPage(root, signal, topic, [partition, offset]) {
   }
   root.replaceChildren(notice("loading", "Loading the record"));
   try {
-    const [raw] = (await records(topic, partition, { from: offset, limit: 1, decode: true }, signal)).records;
+    const [raw] = (await records(topic, partition, { from: offset, limit: 1, decode: true, redriven: true }, signal)).records;
     const record = raw === undefined ? null : { ...decode(raw), topic };
     if (record?.offset !== offset) {
       missing(`Partition ${partition} has no record at offset ${offset}.`);

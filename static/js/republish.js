@@ -171,7 +171,7 @@ function headersEditor(pairs) {
  * @returns {Promise<Map<string, string>>}
  */
 async function read({ topic, partition, offset }, decode) {
-  const [raw = "{}"] = (await api.records(topic, partition, { from: offset, limit: 1, decode })).records;
+  const [raw = "{}"] = (await api.records(topic, partition, { from: offset, limit: 1, decode, redriven: true })).records;
   const found = members(raw);
   if (found.get("offset") !== offset) throw new Error("it is no longer in the topic");
   return found;

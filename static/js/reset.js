@@ -89,8 +89,9 @@ export function resetDialog(who, offsets, { intro, chosen = {}, done }) {
     shown = null;
     try {
       const request = wanted();
-      const found = await api.resetOffsets(who, { ...request, dry_run: true }, signal);
-      shown = request;
+      const step = { action: "reset", kind: who.group === undefined ? "queue" : "group", name: who.group ?? who.queue, settings: request };
+      const [found, tried] = await Promise.all([api.resetOffsets(who, { ...request, dry_run: true }, signal), api.dryRun(step, signal)]);
+      shown = { request, query: { if_preview: tried.preview } };
       told.textContent = summary(found, who.group === undefined ? ["The queue", "delivers", "message"] : ["The group", "reads", "record"]);
       moves.update(found.slice(0, ROWS));
       rest.textContent = ROWS < found.length ? `And ${plural(found.length - ROWS, "partition")} more.` : "";
@@ -118,7 +119,10 @@ export function resetDialog(who, offsets, { intro, chosen = {}, done }) {
     async submit() {
       wanted();
       if (shown === null) throw new FormError("Wait for the preview, then try again.", place);
-      const set = await api.resetOffsets(who, shown);
+      const set = await api.resetOffsets(who, shown.request, undefined, shown.query).catch((error) => {
+        if (error.status === 409) preview();
+        throw error;
+      });
       toast(`Offsets of ${name} set in ${plural(set.length, "partition")}.`);
       done();
     },

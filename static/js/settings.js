@@ -106,7 +106,7 @@ export function settingsForm(current, fields = FIELDS) {
   const controls = fields.map((setting) => {
     const was = current ? (setting.write ? setting.write(current[setting.name]) : current[setting.name]) : "";
     const control = setting.options
-      ? select([...(current ? [] : [["", setting.unset ?? "The node's default"]]), ...Object.entries(setting.options)], was, { name: setting.name })
+      ? select([...(current && was !== "" ? [] : [["", setting.unset ?? "The node's default"]]), ...Object.entries(setting.options)], was, { name: setting.name })
       : h("input", { type: "text", name: setting.name, value: was, autocomplete: "off", spellcheck: "false", inputmode: setting.mode, placeholder: current && setting.cleared === undefined ? undefined : setting.unset ?? "default" });
     return { setting, control, was };
   });

@@ -9,6 +9,7 @@ import { findingsList } from "./findings.js";
 import { amount, compact, count, plural, shortTime } from "./format.js";
 import { healthFindings } from "./health.js";
 import { letterList, letterOf } from "./letters.js";
+import { actionPreview } from "./preview.js";
 import { may, user } from "./session.js";
 import * as api from "./subscription_api.js";
 import { delayedCard, letterChooser } from "./single_messages.js";
@@ -150,7 +151,8 @@ export function subscription(root, signal, name) {
     noun: "subscription",
     name,
     intro: "Deliveries stop, and the signing secret and the delivery state are deleted. The topics and the dead letters are kept.",
-    remove: () => api.remove(name),
+    preview: actionPreview("delete", "subscription", name),
+    remove: (/** @type {object} */ query) => api.remove(name, query),
   });
 
   const rotate = button("Rotate secret", { icon: "key", onclick: () => rotateDialog(name, load) });

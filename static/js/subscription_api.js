@@ -1,6 +1,6 @@
 // The routes of push subscriptions.
 
-import { json, listed, request } from "./api.js";
+import { json, listed, redriveAt, request } from "./api.js";
 import { elements, members } from "./json.js";
 import { decode } from "./record.js";
 
@@ -31,11 +31,11 @@ export const get = async (name, signal) => (await json("GET", path(name), { sign
 /** @type {(name: string, settings: object) => Promise<Subscription>} Fails if it exists. Only this response has its secret. */
 export const create = async (name, settings) => (await json("PUT", path(name), { body: JSON.stringify(settings), headers: { "If-None-Match": "*" } })).body;
 
-/** @type {(name: string, settings: object) => Promise<Subscription>} */
-export const change = (name, settings) => send("PUT", path(name), settings);
+/** @type {(name: string, settings: object, query: object) => Promise<Subscription>} */
+export const change = async (name, settings, query) => (await json("PUT", path(name), { query, body: JSON.stringify(settings) })).body;
 
-/** @type {(name: string) => Promise<void>} */
-export const remove = (name) => send("DELETE", path(name));
+/** @type {(name: string, query: object) => Promise<unknown>} */
+export const remove = (name, query) => json("DELETE", path(name), { query });
 
 /** @type {(name: string) => Promise<Subscription>} */
 export const pause = (name) => send("POST", `${path(name)}/pause`);
@@ -62,7 +62,7 @@ export const attempts = async (name, query, signal) => (await json("GET", `${pat
 export const rotateSecret = (name, wanted) => send("POST", `${path(name)}/rotate-secret`, wanted);
 
 /** @type {(name: string, max: number) => Promise<number>} */
-export const redrive = async (name, max) => (await send("POST", `${path(name)}/redrive`, { max })).redriven;
+export const redrive = (name, max) => redriveAt(path(name), max);
 
 /**
  * The newest dead letters that have not been redriven, newest first.

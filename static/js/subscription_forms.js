@@ -1,9 +1,10 @@
 // A push subscription's settings as a list, and the dialogs that create one, change it, replay it and rotate its secret.
 
 import { FormError, formDialog } from "./dialog.js";
-import { button, copyText, field, h, notice, toast } from "./dom.js";
+import { button, copyText, field, h, toast } from "./dom.js";
 import { FAIRNESS_FIELDS, fairnessFacts } from "./fairness.js";
 import { count, exactSpan, parseSpan } from "./format.js";
+import { settingsPreview } from "./preview.js";
 import { minute, textInput } from "./security.js";
 import { facts, readCount, settingsForm } from "./settings.js";
 import * as api from "./subscription_api.js";
@@ -44,7 +45,7 @@ const FIELDS = [
   },
   { name: "pause_after", label: "Pause after", unset: "never", hint: "The subscription pauses when its endpoint has been down for this long. Such as 3 d, or “never”.", ...LIMIT, advanced: true },
   {
-    name: "stable_ids", label: "Stable ids", unset: "Default (no)", options: { true: "Yes", false: "No" }, advanced: true,
+    name: "stable_ids", label: "Stable ids", unset: "Default (yes)", options: { true: "Yes", false: "No" }, advanced: true,
     hint: "A record keeps its webhook-id when it is replayed, resent or redriven, so the endpoint can skip it.",
     read: (/** @type {string} */ text) => text === "true",
     write: (/** @type {boolean | undefined} */ isOn) => String(isOn ?? false),
@@ -53,9 +54,13 @@ const FIELDS = [
   { name: "max_backoff", label: "Maximum backoff", unset: "10 m", hint: "The upper limit of the retry backoff.", ...DURATION, advanced: true },
 ];
 const SECRET_FIELD = { name: "secret", label: "Signing secret", unset: "generated", hint: "To use one that the endpoint already has, enter it with its whsec_ prefix." };
+const START_FIELD = {
+  name: "start", label: "Start from", unset: "Not chosen", options: { latest: "New records only", earliest: "The oldest record" },
+  hint: "Choose this if a topic that you add has records.", write: () => "",
+};
 const CREATION_FIELDS = [
   SECRET_FIELD,
-  { name: "start", label: "Start from", unset: "The oldest record", options: { latest: "New records only" } },
+  START_FIELD,
   { name: "latest_per_key", label: "Records per key", unset: "Every record", options: { true: "Latest only" }, hint: "With “Latest only”, a newer record replaces an undelivered one, and a tombstone cancels it.", read: (/** @type {string} */ text) => text === "true" },
   { name: "key_ordered", label: "Ordering", unset: "Unordered", options: { true: "FIFO per key" }, read: (/** @type {string} */ text) => text === "true" },
 ];
@@ -124,22 +129,6 @@ function readHeaders(area) {
 }
 
 /**
- * A warning that names the conditions which an edit of the filter drops, before it is saved.
- * @param {HTMLTextAreaElement} area
- */
-function droppedWarning(area) {
-  const saved = linesOf(area);
-  const element = h("div", { class: "dropped", role: "status" });
-  area.addEventListener("input", () => {
-    const dropped = saved.filter((line) => !linesOf(area).includes(line));
-    const warning = notice("warning", `Saving drops ${dropped.join(", ")}`, "The endpoint may then get records that the filter excludes now, such as those of other customers.");
-    if (dropped.length === 0) element.replaceChildren();
-    else if (warning.textContent !== element.textContent) element.replaceChildren(warning);
-  });
-  return element;
-}
-
-/**
  * The form for a new subscription, or for `current`. `read()` returns what was entered or changed.
  * @param {Subscription | null} current
  */
@@ -154,14 +143,13 @@ function subscriptionForm(current) {
   const [savedTypes, savedTypeFrom] = [types.value, typeFrom.value];
   const headers = area({ name: "headers", placeholder: "Authorization: Bearer …" });
   const settings = current
-    ? settingsForm({ ...current, timeout: current.timeout_ms, backoff: current.backoff_ms, max_backoff: current.max_backoff_ms, give_up_after: current.give_up_after_ms, pause_after: current.pause_after_ms }, FIELDS)
+    ? settingsForm({ ...current, timeout: current.timeout_ms, backoff: current.backoff_ms, max_backoff: current.max_backoff_ms, give_up_after: current.give_up_after_ms, pause_after: current.pause_after_ms }, [...FIELDS, START_FIELD])
     : settingsForm(null, [...FIELDS, ...CREATION_FIELDS]);
   const more = settings.element.querySelector("details");
   more.querySelector(".fields").append(
     field("Event type from", typeFrom, "Where a record has its type: header:NAME, or a JSON pointer such as /type."),
     field("Filter", filter, "One condition per line: key=KEY, header=NAME:VALUE, json=/POINTER:JSON or text=TEXT. Of the lines with any_header= or any_json=, one each must match."),
     field("Extra headers", headers, `One per line; they are never shown again.${current?.header_count ? " Leave this empty to keep the stored ones, or enter “(none)” to remove them." : ""}`));
-  filter.after(droppedWarning(filter));
   return {
     url,
     elements: [
@@ -233,12 +221,14 @@ export function createDialog() {
  */
 export function settingsDialog(subscription, done) {
   const form = subscriptionForm(subscription);
+  const preview = settingsPreview("subscription", subscription.name);
   formDialog({
     title: `Settings of ${subscription.name}`,
-    content: form.elements,
+    content: [form.elements, preview.element],
     action: "Save",
     async submit() {
-      await api.change(subscription.name, form.read());
+      const settings = form.read();
+      await preview.save(settings, (query) => api.change(subscription.name, settings, query));
       toast("Settings saved.");
       done();
     },

@@ -5,7 +5,7 @@ import { browserLinkDialog } from "./browser_link.js";
 import { compactionTab } from "./compaction.js";
 import { damageCard } from "./damage.js";
 import { messages } from "./messages.js";
-import { FormError, formDialog } from "./dialog.js";
+import { formDialog } from "./dialog.js";
 import { button, failure, h, iconButton, notice, pagedTable, painted, poll, setText, toast } from "./dom.js";
 import { encryptionOf } from "./encryption.js";
 import { bytes, compact, count, percent, plural, time } from "./format.js";
@@ -14,6 +14,7 @@ import { SET_BY_KAFKA, mirrorNotice, mirrorOf } from "./mirror.js";
 import { isDenied } from "./monitor.js";
 import { offloadButton } from "./object_store.js";
 import { leaderDialog, reassignDialog, replicaBadges } from "./placement.js";
+import { settingsPreview } from "./preview.js";
 import { recordPage } from "./record_page.js";
 import { isAdmin, may, user } from "./session.js";
 import { compacts, fieldsWithout, settingsForm, settingsList } from "./settings.js";
@@ -70,20 +71,15 @@ function partitionsTab(root, { name: topic, tiered }, nodes, encryption, reload)
 function settingsTab(root, topic, reload) {
   const edit = () => {
     const form = settingsForm(topic, fieldsWithout(topic.isMirror ? SET_BY_KAFKA : []));
-    const consent = h("input", { type: "checkbox", name: "consent" });
-    const warning = h("label", { class: "check consent", hidden: true }, consent, "Permanently remove all but the latest record of each key");
-    form.element.addEventListener("change", ({ target }) => {
-      if (target.name === "cleanup") warning.hidden = compacts(topic) || !compacts({ cleanup: target.value });
-    });
+    const preview = settingsPreview("topic", topic.name);
     formDialog({
       title: `Settings of ${topic.name}`,
-      content: [form.element, warning],
+      content: [form.element, preview.element],
       action: "Save",
       async submit() {
         const patch = form.read();
         if (Object.keys(patch).length === 0) return;
-        if (!warning.hidden && !consent.checked) throw new FormError("Confirm that compaction may remove the older records of each key.", consent);
-        await api.changeTopic(topic.name, patch);
+        await preview.save(patch, (query) => api.changeTopic(topic.name, patch, query));
         toast("Settings saved.");
         reload();
       },
@@ -153,7 +149,7 @@ export async function topic(root, signal, name, tab, position = []) {
   head.append(h("div", { class: "row" },
     user() !== null && may("read", "topic", name) && button("Browser link", { icon: "key", title: "Copy a link that reads without a login", onclick: () => browserLinkDialog(name) }),
     found.tiered && may("alter", "topic", name) && offload.control,
-    may("delete", "topic", name) && button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this topic", onclick: () => deleteDialog(name, visible(), partitions.every(isOnline)) })));
+    may("delete", "topic", name) && button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this topic", onclick: () => deleteDialog(name) })));
   body.replaceChildren(
     ...(found.isMirror ? [mirrorNotice(mirror)] : []),
     h("dl", { class: "figures" }, Object.values(figures).map((one) => one.element)),

@@ -5,6 +5,7 @@ import * as api from "./api.js";
 import { FormError, deletionDialog, formDialog } from "./dialog.js";
 import { announce, button, curlHint, field, h, notice, noneVisible, painted, poll, setText, stateDot, table, toast } from "./dom.js";
 import { bytes, compact, count, plural } from "./format.js";
+import { actionPreview } from "./preview.js";
 import { isAdmin, mayAny } from "./session.js";
 import { compacts, retention, settingsForm } from "./settings.js";
 
@@ -57,13 +58,14 @@ export function createDialog() {
   return dialog;
 }
 
-/** Asks, then deletes a topic with so many records; `known`: all partitions say how many they have. */
-export function deleteDialog(name, records, known) {
+/** Asks, then deletes a topic. */
+export function deleteDialog(name) {
   deletionDialog({
     noun: "topic",
     name,
-    intro: `This deletes the topic with all of its ${known ? plural(records, "record") : `records, of which ${count(records)} can be counted now`}. It cannot be undone.`,
-    remove: () => api.deleteTopic(name),
+    intro: "The deletion cannot be undone.",
+    preview: actionPreview("delete", "topic", name),
+    remove: (query) => api.deleteTopic(name, query),
   });
 }
 

@@ -5,6 +5,7 @@ import { FormError, deletionDialog, formDialog } from "./dialog.js";
 import { field, h, iconButton, toast } from "./dom.js";
 import { bytes, count, exactBytes, parseSize } from "./format.js";
 import { passwordFields } from "./password.js";
+import { actionPreview } from "./preview.js";
 import { ROLES, checkboxes, minute, securityPage, textInput } from "./security.js";
 import { user as currentUser } from "./session.js";
 
@@ -126,8 +127,9 @@ function deleteDialog(name, done) {
     noun: "user",
     name,
     intro: `This deletes ${name === currentUser()?.name ? "your own user" : "the user"} with all sessions, API keys and ACLs. It cannot be undone.`,
-    async remove() {
-      await api.deleteUser(name);
+    preview: actionPreview("delete", "user", name),
+    async remove(/** @type {object} */ query) {
+      await api.deleteUser(name, query);
       done();
     },
   });

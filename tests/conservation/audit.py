@@ -44,15 +44,13 @@ def audit(world: World) -> None:
     check_logs(world)
     check_traces(world)
     check_jobs(world)
-    if world.level() >= 6:
-        replayed = [it for it in world.queues.keys() & SUBSCRIPTIONS if replay(world, it, "earliest", is_drained=True) == "earliest"]
-        eventually(lambda: finish_work(world))
-        for queue in replayed if world.level() >= 7 else []:
-            world.queues[queue].check_replayed_once()
+    replayed = [it for it in world.queues.keys() & SUBSCRIPTIONS if replay(world, it, "earliest", is_drained=True) == "earliest"]
+    eventually(lambda: finish_work(world))
+    for queue in replayed:
+        world.queues[queue].check_replayed_once()
     for log in world.logs.values():
         require(not log.changed_timestamps, "timestamps changed", log.changed_timestamps)
-    if world.level() >= 6:
-        check_tokens(world)
+    check_tokens(world)
 
 
 def check_logs(world: World) -> None:
@@ -110,7 +108,7 @@ def discard_orphans(world: World, queue: Queue) -> None:
 
 def check_exits(world: World, queue: Queue) -> None:
     """The counts also include offsets that held no message, so the model knows only a lower bound."""
-    if queue.name not in SUBSCRIPTIONS and world.level() >= 5:
+    if queue.name not in SUBSCRIPTIONS:
         exits, left = world.http.get(world.path(queue.name))["exits"], queue.entered - queue.accepted - queue.before_deletion
         expect(sum(exits.values()) >= len(left), "messages left a queue uncounted", queue.name, exits, len(left), left)
 

@@ -20,7 +20,7 @@ from sequence import Step, generate, parse
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/conservation/run", description=__doc__)
     source = parser.add_mutually_exclusive_group(required=True)
-    source.add_argument("--seeds", type=int, nargs="+", help="play these seeds; multiples of 4 run on three nodes")
+    source.add_argument("--seeds", type=int, nargs="+", help="play these seeds; multiples of 4 run on three nodes, and those that end in 2 on small disks")
     source.add_argument("--minutes", type=float, help="play fresh seeds for this long")
     source.add_argument("--replay", type=Path, nargs="+", metavar="FILE", help="play the steps that a failure printed")
     parser.add_argument("--shrink", type=float, default=300, metavar="SECONDS", help="time for shortening each failure (default: 300)")

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from model.queue import NO_LIMITS, NOT_FAIR
 from operations.registry import OPERATIONS
-from world import QUEUES, SUBSCRIPTIONS
+from world import BULK, QUEUES, SUBSCRIPTIONS
 
 # Of the nodes' background work. The seed also shrinks their thresholds.
 INTERVAL_MS = 250
@@ -112,6 +112,32 @@ RETRYING_JOBS = [
     ("list_jobs", {"key": None}),
     ("retry_job", {}),
 ]
+# Large batches are read in parts before and after each change of their log. They have a topic and a queue of their own.
+READING_PARTS = [("read_in_parts", {}), ("work", {"queue": BULK, "protocol": "http", "count": 5, "action": "accept"})]
+LARGE_BATCHES = [
+    ("create_bulk", {}),
+    ("write_large_batch", {}),
+    *READING_PARTS,
+    ("create_bulk", {"compression": "producer"}),
+    ("write_large_batch", {"codec": None}),
+    *READING_PARTS,
+    ("complete_jobs", {"queue": BULK, "kills": False}),
+    ("trim", {"topic": BULK, "through": 30}),
+    *READING_PARTS,
+    ("redrive_many", {"queue": BULK}),
+    ("alter_topic", {"topic": BULK, "changes": {"compression": "zstd"}}),
+    ("write_large_batch", {}),
+    ("trim", {"topic": BULK, "through": 30}),
+    *READING_PARTS,
+    ("store_results", {"queue": BULK}),
+    ("compact_large_batches", {}),
+    ("redrive_many", {"queue": BULK}),
+    ("compact", {"topic": BULK}),
+    *READING_PARTS,
+]
+# The only script of a sequence on small disks. Three nodes are slower, so they take one of these steps, and then work through a full node.
+FILLING_DISKS = [("finish_backlog_on_full_disk", {}), ("trim_large_results", {})]
+SMALL_DISK_STEPS = 25
 # While `orders` is a mirror, one of each list follows every append. None of them writes to it.
 MIRROR_FAULTS = ["compact", "move_leader", "move_replicas", "offload", "restart_all", "restore_backup", "restore_bucket", "rotate_keys", "stop_node", "stop_node", "trim"]
 MIRROR_CONSUMERS = ["look_up", "poll", "poll", "poll_as_member", "read", "seek_by_time", "work", "work"]
@@ -136,6 +162,9 @@ def generate(seed: int) -> list[Step]:
     draw, (nodes, length) = Random(seed).choice, (1, 200) if seed % 4 else (3, 100)
     tuning = f"seed={seed},interval_ms={INTERVAL_MS},deduplication_bytes=16000"
     setup = {"nodes": nodes, "store": draw([False, True]), "encrypted": draw([False, True]), "tuning": tuning}
+    if has_small_disks := seed % 10 == 2:
+        # An object store would free the disks by itself.
+        setup, length = setup | {"store": False, "small_disks": True}, SMALL_DISK_STEPS
     possible = [name for name, it in sorted(OPERATIONS.items()) if it.weight and it.needs.items() <= setup.items()]
     weighted = [name for name in possible for _ in range(OPERATIONS[name].weight * draw([1] if name in ESSENTIAL else [0, 0, 1, 1, 2]))]
     choices = {
@@ -158,6 +187,9 @@ def generate(seed: int) -> list[Step]:
             steps.append(step(draw(weighted), {}))
     # These have a stream of their own, so that one more at the end changes no other step of a seed.
     random = Random(f"sending again {seed}")
+    if has_small_disks:
+        insert(steps, FILLING_DISKS if nodes == 1 else [random.choice(FILLING_DISKS), ("work_through_full_node", {})], None, random)
+        return steps
     insert(steps, SENDING_AGAIN, random.choice(SUBSCRIPTIONS), random)
     insert(steps, LIMITING_QUEUE, random.choice(QUEUES), random, LIMITED_GAPS)
     insert(steps, LIMITING_SUBSCRIPTION, random.choice(SUBSCRIPTIONS), random, LIMITED_GAPS)
@@ -173,6 +205,17 @@ def generate(seed: int) -> list[Step]:
         insert(steps, RETRYING_JOBS, queue, random)
     pacing = Random(f"pacing {seed}")
     insert(steps, [("exceed_rate", {}), ("overtake_backlog", {})] * 2, None, pacing)
+    bulk = Random(f"large batches {seed}")
+    insert(steps, [("redrive_many", {"count": 20})], bulk.choice(QUEUES), bulk)
+    # Their records slow every later step down.
+    if seed % 3 == 2:
+        insert(steps, LARGE_BATCHES, None, bulk, LIMITED_GAPS)
+    idleness = Random(f"idleness {seed}")
+    insert(steps, [("stay_idle", {})], None, idleness)
+    # Queues hold most compactions up, unless they are forced.
+    for it in steps:
+        if it.name == "compact":
+            it.arguments["force"] = idleness.choice([False, True])
     # With more partitions, the mirror would have to choose them as the later writers do.
     if steps[1].arguments["partitions"] == 1:
         begin_as_mirror(steps, [it for it in MIRROR_FAULTS if it in possible], random)

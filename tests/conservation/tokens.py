@@ -24,7 +24,7 @@ def check_tokens(world: World) -> None:
 
 def compare(world: World, topic: str, key: str, token: str) -> None:
     """Compaction and retention may remove records between the two reads, but not during every attempt."""
-    whole = [seen for it in range(world.log(topic).settings["partitions"]) for seen in world.http.read(topic, it)]
+    whole = [seen for it in range(world.log(topic).settings["partitions"]) for seen in world.http.read(topic, it, redriven=False)]
     history = read_pages(Http(world.cluster.urls), topic, f"access_token={token}&limit=50")
     found = sorted(history, key=lambda it: it.position.partition)
     expected = [it for it in whole if it.key == key]

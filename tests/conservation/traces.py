@@ -18,16 +18,14 @@ POSITIONS = 3
 
 
 def check_traces(world: World) -> None:
-    if world.level() >= 6:
-        for topic in world.logs:
-            for key in sorted(filter(None, world.logs[topic].by_key))[:KEYS]:
-                check_trace(world, topic, key)
-    if world.level() >= 7:
-        for topic in world.logs:
-            for has_key in (False, True):
-                records = [it for it in world.logs[topic] if is_traceable(it) and bool(it.key) == has_key]
-                for record in records[-POSITIONS:]:
-                    check_position(world, record)
+    for topic in world.logs:
+        for key in sorted(filter(None, world.logs[topic].by_key))[:KEYS]:
+            check_trace(world, topic, key)
+    for topic in world.logs:
+        for has_key in (False, True):
+            records = [it for it in world.logs[topic] if is_traceable(it) and bool(it.key) == has_key]
+            for record in records[-POSITIONS:]:
+                check_position(world, record)
 
 
 def is_traceable(record: Record) -> bool:
@@ -38,9 +36,9 @@ def fetch_trace(world: World, topic: str, query: str) -> Any:
     def fetch() -> Any:
         trace = world.http.get(f"/v1/topics/{topic}/trace?{query}")
         expect(not trace["warnings"], "a trace stays incomplete", topic, query, trace["warnings"])
-        # A runner that is moving cannot say what it has sent, and below level 7 one on another node never can.
+        # A runner that is moving cannot say what it has sent.
         doubts = [it for traced in trace["records"] for it in traced["consumers"] if it.get("detail", "").startswith(PENDING)]
-        expect(not doubts or world.level() < 7, "the state of a pending record stays unknown", topic, query, doubts)
+        expect(not doubts, "the state of a pending record stays unknown", topic, query, doubts)
         return trace
 
     trace = eventually(fetch)

@@ -29,6 +29,8 @@ SUBSCRIPTIONS = ["hook", "pager", "archive"]
 # Repetitions are weights. Most steps use one topic, so that features meet.
 TOPICS = ["orders"] * 10 + SQS_QUEUES
 QUEUES = ["orders", "audit"] * 4 + SQS_QUEUES
+# Each of these is a topic with a queue of its name. Only their own scripts use them, because every further consumer would slow those down.
+BULK, BACKLOG, IDLE = "bulk", "backlog", "idle"
 # How far into a list a step picks an item, in percent.
 PERCENTS = [0, 15, 30, 50, 70, 85, 95, 99]
 STARTS = ["earliest", "earliest", "earliest", "latest", 30, 70, 99]
@@ -51,10 +53,10 @@ def start_text(start: Start) -> str:
 
 
 class World:
-    def __init__(self, nodes: int = 1, store: bool = False, encrypted: bool = False, tuning: str = "") -> None:
+    def __init__(self, nodes: int = 1, store: bool = False, encrypted: bool = False, tuning: str = "", small_disks: bool = False) -> None:
         self.endpoint = Endpoint()
         cleanup.callback(self.endpoint.close)
-        self.cluster = Cluster(nodes, store, encrypted, tuning)
+        self.cluster = Cluster(nodes, store, encrypted, tuning, small_disks)
         self.http = Http(self.cluster.urls)
         self.sqs = Sqs(self.http)
         self.kafka = Kafka([node.advertised_kafka for node in self.cluster.nodes])
@@ -68,8 +70,8 @@ class World:
         # The last page of each member of a group, and the records on it.
         self.pages: dict[str, tuple[Any, list[tuple[Record, Position]]]] = {}
         self.queues: dict[str, Queue] = {}
-        self.letters = {name: Letters(self.logs, name) for name in QUEUES}
-        self.jobs = {name: Jobs() for name in QUEUES}
+        self.letters = {name: Letters(self.logs, name) for name in (*QUEUES, BULK, BACKLOG, IDLE)}
+        self.jobs = {name: Jobs(self.level()) for name in self.letters}
         # The records of each open Kafka transaction, and whether the markers of an ended one may be outstanding.
         self.transactions: dict[str, list[Record]] = {}
         self.awaits_markers = False

@@ -15,6 +15,7 @@ mod cluster;
 mod console;
 mod consumers;
 mod deployment;
+mod jobs;
 mod kafka;
 mod object_storage;
 mod operations;

@@ -12,7 +12,7 @@ def consumers_stop() -> None:
     node = Node()
     node.produce("orders", ["first", "second"])
     node.cli("consume", "--topic", "orders", "--group", "billing", "-n", "1")
-    put(node, "/v1/subscriptions/hook", topics=["orders"], url=f"{node.url}/v1/topics/pushed/publish")
+    put(node, "/v1/subscriptions/hook", topics=["orders"], start="earliest", url=f"{node.url}/v1/topics/pushed/publish")
     node.post("/v1/subscriptions/hook/pause")
     put(node, "/v1/queues/orders", dead_letter="")
     node.post("/v1/queues/orders/acknowledge", {"reject": [{"token": wait_for("a job", lambda: acquire(node, "orders"))[0]}]})

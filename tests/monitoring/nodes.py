@@ -33,6 +33,19 @@ def the_disk_fills() -> None:
     prometheus.fires("KafkaRequestsFail")
 
 
+@scenario("soak", "UnfinishedWorkFillsDisk")
+def a_forgotten_queue_keeps_its_topic_beyond_retention() -> None:
+    node = Node()
+    restart(node, "unshare", "--user", "--map-root-user", "--mount", "sh", "-c", 'mount -t tmpfs -o size=96m,mode=700 tmpfs one && exec "$@"', "sh")
+    put(node, "/v1/topics/payouts", partitions=1, retention_bytes=1 << 20)
+    put(node, "/v1/queues/payouts")
+    prometheus = Prometheus([node])
+    prometheus.clears("UnfinishedWorkFillsDisk")
+    for _ in range(40):
+        node.post("/v1/topics/payouts/records", [{"value": os.urandom(1 << 18).hex()}])
+    prometheus.fires("UnfinishedWorkFillsDisk")
+
+
 @scenario("soak", "NodeSlow")
 def the_disk_is_slow() -> None:
     node = Node()

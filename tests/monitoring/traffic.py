@@ -40,7 +40,7 @@ def healthy_traffic(node: Node) -> Callable[[], None]:
     put(node, "/v1/topics/orders", partitions=3)
     put(node, "/v1/topics/pushed")
     put(node, "/v1/queues/orders", max_deliveries=1000)
-    put(node, "/v1/subscriptions/hook", topics=["orders"], url=f"{node.url}/v1/topics/pushed/publish", max_deliveries=100, backoff="1s", max_backoff="5s")
+    put(node, "/v1/subscriptions/hook", topics=["orders"], start="earliest", url=f"{node.url}/v1/topics/pushed/publish", max_deliveries=100, backoff="1s", max_backoff="5s")
     page: dict[str, object] = {}
 
     def step() -> None:

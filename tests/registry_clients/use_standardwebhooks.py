@@ -103,7 +103,7 @@ def both_secrets_verify_only_during_the_overlap(first: str) -> None:
 
 def a_batch_verifies(url: str, other_secret: str) -> None:
     call("POST", "topics/totals/records", {"records": [{"value": n} for n in range(3)]})
-    secret = call("PUT", "subscriptions/batched", {"topics": ["totals"], "url": url, "batch": 10})["secret"]
+    secret = call("PUT", "subscriptions/batched", {"topics": ["totals"], "start": "earliest", "url": url, "batch": 10})["secret"]
     values: list[int] = []
     while len(values) < 3:
         delivery = received()
@@ -116,7 +116,7 @@ def main() -> None:
     server = ThreadingHTTPServer(("127.0.0.1", 0), Receiver)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     url = f"http://127.0.0.1:{server.server_port}/"
-    secret = call("PUT", "subscriptions/single", {"topics": ["orders"], "url": url, "backoff": "10ms"})["secret"]
+    secret = call("PUT", "subscriptions/single", {"topics": ["orders"], "start": "earliest", "url": url, "backoff": "10ms"})["secret"]
     values_verify_byte_for_byte(secret)
     a_cloudevent_verifies(secret)
     a_retry_verifies_and_keeps_its_id(secret)

@@ -22,7 +22,7 @@ FIXTURES: list[tuple[str, str, Any]] = [
     ("POST", "/v1/topics/orders/records", [{"key": "k", "value": {"id": 1}}, {"key": "j", "value_base64": "AP8="}]),
     ("POST", "/v1/groups/billing/commit", {"commit": [{"topic": "orders", "partition": 0, "offset": 1}]}),
     ("PUT", "/v1/queues/mails", {"topics": ["orders"]}),
-    ("PUT", "/v1/subscriptions/hook", {"topics": ["orders"], "url": ENDPOINT}),
+    ("PUT", "/v1/subscriptions/hook", {"topics": ["orders"], "start": "earliest", "url": ENDPOINT}),
     ("POST", "/subjects/orders-value/versions", {"schema": '"string"'}),
 ]
 EXISTING = {

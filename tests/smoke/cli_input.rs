@@ -8,6 +8,7 @@ const RECORDS: &str = "{\"id\":\"1\",\"city\":\"Zürich\"}\n{\"id\":\"2\",\"city
 async fn input_is_read_as_people_save_and_type_it() {
     let shell = Shell::start(&["--partitions", "1"]).await;
     every_encoding_gives_the_same_records(&shell);
+    files_from_windows_give_what_their_author_sees(&shell);
     keys_come_from_a_field(&shell);
     a_space_after_every_separator_is_dropped(&shell);
     bad_input_names_its_line(&shell);
@@ -29,7 +30,7 @@ fn every_encoding_gives_the_same_records(shell: &Shell) {
     let wrap = |value| format!("{{\"value\":{value}}}\n");
     let array = format!("[\n  {}\n]", RECORDS.replace('\n', ",\n  "));
     for (format, clean) in [
-        ("json", RECORDS.to_owned()),
+        ("json", RECORDS.replacen("\":", "\":\n  ", 1)),
         ("ndjson", RECORDS.lines().map(wrap).collect()),
         ("json-array", array.replace("\":", "\":\n    ")),
         ("csv", "id,city\n1,Zürich\n2,\"Łódź 🦀\"".to_owned()),
@@ -37,7 +38,7 @@ fn every_encoding_gives_the_same_records(shell: &Shell) {
         let saved = format!("\u{feff}\r\n{}\r\n", clean.replace('\n', "\r\n \r\n"));
         let files: [Vec<u8>; 4] = [
             saved.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            clean.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            saved.encode_utf16().flat_map(u16::to_be_bytes).collect(),
             saved.into_bytes(),
             clean.into_bytes(),
         ];
@@ -47,6 +48,35 @@ fn every_encoding_gives_the_same_records(shell: &Shell) {
         }
         assert_eq!(raw(shell, format).text(), [RECORDS; 4].join("\n"));
     }
+}
+
+fn files_from_windows_give_what_their_author_sees(shell: &Shell) {
+    for (topic, options, text, key, expected) in [
+        (
+            "prices",
+            "--key-separator =",
+            "thé=3\n\nmilk=1\n",
+            "thé",
+            "3",
+        ),
+        (
+            "rows",
+            "--format csv --key-field id",
+            "\"id\",n\n7,3\n,\n",
+            "7",
+            r#"{"id":"7","n":"3"}"#,
+        ),
+    ] {
+        // Two files, joined.
+        let saved = format!("\u{feff}{}", text.replace('\n', "\r\n")).repeat(2);
+        let utf16 = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for file in [utf16, saved.into_bytes()] {
+            run(shell, &format!("produce {topic} {options}"), &file).ok();
+        }
+        let line = format!("consume --topic {topic} --format raw --filter-key {key}");
+        assert_eq!(run(shell, &line, b"").text(), [expected; 4].join("\n"));
+    }
+    assert_eq!(raw(shell, "rows").text().lines().count(), 4);
 }
 
 fn a_space_after_every_separator_is_dropped(shell: &Shell) {
@@ -107,12 +137,7 @@ fn keys_come_from_a_field(shell: &Shell) {
 fn bad_input_names_its_line(shell: &Shell) {
     for (options, input, code, says) in [
         ("json", &b"1\n\n{\n"[..], 1, "line 3: invalid JSON"),
-        (
-            "json",
-            b"1\n\"\xfc\"\n",
-            1,
-            "line 2: the text is not valid UTF-8",
-        ),
+        ("json", b"1\n\"\xfc\"\n", 1, "line 2: the text is not UTF-8"),
         (
             "ndjson",
             b"\n{\"value\":1,\"format\":\"xml\"}",
@@ -129,6 +154,28 @@ fn bad_input_names_its_line(shell: &Shell) {
             1,
             "line 2: there is no key field",
         ),
+        (
+            "csv --key-field a",
+            b"a,b\n1,2\n ,3\n",
+            1,
+            "line 3: the key is empty",
+        ),
+        (
+            "json --key-field a",
+            br#"{"a":""}"#,
+            1,
+            "line 1: the key is empty",
+        ),
+        (
+            "lines --key-separator =",
+            b"a=1\n=2\n",
+            1,
+            "line 2: the key is empty",
+        ),
+        ("json", b"[\n  1\n]\n", 1, "--format json-array"),
+        ("json", b"// ours\n1\n", 1, "expected value, at \"//\""),
+        ("lines", b"K\xf6ln\n", 1, "--format raw"),
+        ("lines", b"a\0\n\0", 1, "UTF-16 without a byte order mark"),
         ("lines --key-field c", b"", 2, "--key-field needs"),
         ("json --separator ;", b"", 2, "need --format csv"),
     ] {
@@ -140,8 +187,6 @@ fn plain_lines_are_kept_with_a_warning(shell: &Shell) {
     let mut expected = Vec::new();
     for (input, warnings) in [
         (&b"one, two\n\nthree\n"[..], &[][..]),
-        (b"\xef\xbb\xbfone\r\ntwo\r\n", &["BOM", "CRLF"]),
-        (b"\xff\xfea\0\n", &["UTF-16"]),
         (b"{\"a\":1}\n{\"a\":2}\n", &["--format json"]),
         (b"[\n  1\n]\n", &["--format json-array"]),
         (b"id;city\n1;Bern\n", &["--format csv"]),

@@ -70,7 +70,8 @@ async fn a_webhook_is_signed_and_retried_until_its_endpoint_accepts_it() {
     let api = Api::of(&node);
     let receiver = Receiver::start(|it| status(if it.attempt() == 1 { 422 } else { 204 }));
     api.caller.topic("orders", &["tea"]).await;
-    let settings = json!({"topics": ["orders"], "url": format!("{}/hook", receiver.url)});
+    let settings =
+        json!({"topics": ["orders"], "start": "earliest", "url": format!("{}/hook", receiver.url)});
     let created = api.put("/v1/subscriptions/shipping", settings).await;
     for request in receiver.wait("/hook", 2).await {
         assert_eq!(request.text(), "tea");

@@ -385,7 +385,7 @@ async fn an_urgent_job_goes_first_within_the_limits_and_a_resting_key_waits() {
 
     let queue = api
         .put(
-            QUEUE,
+            &format!("{QUEUE}?force=true"),
             json!({"topics": ["ai"], "concurrency": 0, "rate": "1/h", "fair": true}),
         )
         .await;

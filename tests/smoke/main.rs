@@ -17,34 +17,19 @@ mod cli_input;
 mod cli_output;
 mod consumers;
 mod crash;
-mod definitions;
 mod failover;
-mod fairness;
-mod forgotten_producers;
-mod http_input;
-mod job_commands;
-mod job_history;
-mod job_lists;
-mod job_requests;
 mod jobs;
 mod kafka;
-mod key_history;
-mod key_rotation;
 mod last_release;
 mod log;
 mod operations;
-mod queue_reports;
-mod refusals;
 mod schemas;
 mod security;
 mod settings;
-mod shared_requests;
-mod short_delays;
 mod sources;
 mod sqs;
 mod storage;
 mod trace;
-mod workers;
 
 #[path = "../it/support/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "the system tests use the rest")]

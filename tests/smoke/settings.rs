@@ -28,7 +28,7 @@ fn quoted(text: &str) -> impl Iterator<Item = &str> {
 
 #[test]
 fn the_openapi_document_has_the_same_names_and_types() {
-    let document = json!(pilgrimage::http::document());
+    let document = json!(pilgrimage_http::document());
     for (_, table, schema, _) in KINDS {
         let fields = &document["components"]["schemas"][schema]["properties"];
         let found = fields.as_object().unwrap().keys().map(String::as_str);

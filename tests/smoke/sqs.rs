@@ -2,24 +2,12 @@
 
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::HeartbeatRequest;
-use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::support::caller::{Caller, Reply};
+use crate::support::caller::Caller;
 use crate::support::kafka_transactional::Transactional;
+use crate::support::sqs::{sqs, try_sqs};
 use crate::support::{Node, command, wait_until};
-
-pub async fn sqs(api: &Caller, action: &str, body: Value) -> Reply {
-    try_sqs(api, action, body).await.success()
-}
-
-async fn try_sqs(api: &Caller, action: &str, body: Value) -> Reply {
-    let request = api
-        .request(Method::POST, "/")
-        .header("x-amz-target", format!("AmazonSQS.{action}"))
-        .header("content-type", "application/x-amz-json-1.0");
-    Reply::to(request.body(body.to_string())).await
-}
 
 #[tokio::test]
 async fn a_fifo_receive_returns_a_run_of_one_group_and_then_holds_the_group() {

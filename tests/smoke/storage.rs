@@ -1,6 +1,7 @@
 //! Compaction, backups and object storage.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 
 use reqwest::Method;
 use serde_json::json;
@@ -55,6 +56,8 @@ async fn a_backup_restores_the_records_from_before_it() {
         Caller::anonymous(&node).read("t").await.values(),
         ["before"]
     );
+    let mode = fs::metadata(node.storage()).unwrap().permissions().mode();
+    assert_eq!(mode & 0o777, 0o700);
 }
 
 #[tokio::test]

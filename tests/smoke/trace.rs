@@ -77,7 +77,7 @@ async fn a_trace_has_the_state_of_each_record_in_every_consumer() {
         ("queues/reminders", json!({"latest_per_key": true})),
         (
             "subscriptions/ada",
-            json!({"url": receiver.url, "max_deliveries": 1, "filter": {"header": ["customer:ada"]}}),
+            json!({"url": receiver.url, "start": "earliest", "max_deliveries": 1, "filter": {"header": ["customer:ada"]}}),
         ),
     ] {
         settings["topics"] = json!(["orders"]);
@@ -174,7 +174,9 @@ async fn a_trace_has_the_state_of_each_record_in_every_consumer() {
 
     // After a change of the filter, the queue still tells sent records from excluded ones.
     let filter = json!({"filter": {"header": ["customer:bob"]}});
-    api.put("/v1/subscriptions/ada", filter).await.expect(200);
+    api.put("/v1/subscriptions/ada?force=true", filter)
+        .await
+        .expect(200);
     let storage = shell.node.storage().to_owned();
     shell.node.kill();
     let node = Node::start_in(&storage, &[]).await;
@@ -208,7 +210,7 @@ async fn a_record_that_returns_after_its_compaction_was_skipped_and_not_excluded
     api.post("/v1/topics/orders/compact", json!({}))
         .await
         .success();
-    let crm = json!({"topics": ["orders"], "url": receiver.url});
+    let crm = json!({"topics": ["orders"], "start": "earliest", "url": receiver.url});
     api.put("/v1/subscriptions/crm", crm).await.expect(201);
     let acquire = json!({"topics": ["orders"], "wait": "50s", "lock": "1h"});
     api.post("/v1/queues/jobs/acquire", acquire).await.success();
@@ -237,7 +239,7 @@ async fn only_the_record_of_an_open_request_is_in_flight() {
     )
     .await;
     // With `give_up_after`, the runner acquires records that it cannot send yet.
-    let settings = json!({"topics": ["orders"], "url": receiver.url, "concurrency": 1, "timeout": "60s", "give_up_after": "1h"});
+    let settings = json!({"topics": ["orders"], "start": "earliest", "url": receiver.url, "concurrency": 1, "timeout": "60s", "give_up_after": "1h"});
     api.put("/v1/subscriptions/crm", settings).await.expect(201);
     receiver.wait("/", 1).await;
     eventually("the runner to hold both records", async || {

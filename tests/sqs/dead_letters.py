@@ -218,7 +218,8 @@ def a_redrive_is_refused_during_a_task(node: Node, sqs: Any) -> None:
     ends(dead, "CANCELLED")
     node.cli("queue", "redrive", queue.name)
     dead.has(0)
-    equal(sorted(node.values(queue.name)[len(texts) :]), texts)
+    stored = node.get(f"/v1/topics/{queue.name}/records?limit=1000&redriven=true")["records"]
+    equal(sorted(it["value"] for it in stored[len(texts) :]), texts)
 
 
 def a_task_skips_the_letter_of_an_interrupted_redrive(node: Node, sqs: Any) -> None:

@@ -1,11 +1,9 @@
 //! Brokers by id: `stop`, `send`, `status`, and the plain form of `consume`.
 
-use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use pilgrimage::api::v1::{ConsumeMessage, Health, Node, SendMessage};
-use pilgrimage::client::NO_MESSAGES;
 use pilgrimage::types::{BrokerId, Code, TopicName};
 use serde::Serialize;
 
@@ -13,7 +11,7 @@ use crate::commands::probe;
 use crate::connection::registry::{Entry, Registry};
 use crate::connection::target::{self, Target};
 use crate::failure::{Exit, Failure};
-use crate::output::{self, Output};
+use crate::output::Output;
 
 /// Stop a broker gracefully. Its data is kept. Fails if the shutdown or the final upload to the object store does.
 #[derive(Debug, Args)]
@@ -244,17 +242,13 @@ pub(crate) async fn consume(
         group,
         timeout_ms: u64::try_from(wait.as_millis()).ok().filter(|&ms| ms != 0),
     };
-    let message = found.client.consume_message(&from).await?;
-    if message == NO_MESSAGES && output == Output::Table {
-        return output::line(NO_MESSAGES);
+    let message = found.client.receive_message(&from).await?;
+    output.one(&message.text, || {
+        crate::output::printer::shown(message.text.as_bytes()).into_owned()
+    })?;
+    if let Some(receipt) = &message.receipt {
+        let confirmed = found.client.confirm_message(&from, receipt).await;
+        confirmed.map_err(|error| Failure::from(error).hint("the message may come again"))?;
     }
-    // Scripts call this form once for each message.
-    if message != NO_MESSAGES && std::io::stderr().is_terminal() {
-        output::warn(
-            "this form delivers at most once; for at least once, use `pilgrimage consume --topic TOPIC --group GROUP`",
-        );
-    }
-    output.one(&message, || {
-        crate::output::printer::shown(message.as_bytes()).into_owned()
-    })
+    Ok(())
 }

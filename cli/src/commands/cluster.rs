@@ -1,9 +1,7 @@
 //! The cluster: `cluster status|reassign|lead|finalize|resume-retention|recover`.
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{
-    ClusterLevel, ClusterReport, Copying, Finding, NodeMemory, ObjectStoreState,
-};
+use pilgrimage::api::v1::{Cluster, ClusterLevel, Copying, Finding, NodeMemory, ObjectStoreState};
 use pilgrimage::types::{BrokerId, Partition, TopicName};
 use serde::Serialize;
 use serde_json::json;
@@ -12,7 +10,7 @@ use crate::commands::moving::{self, Wait};
 use crate::commands::object_storage;
 use crate::commands::recover::{self, RecoverArgs};
 use crate::connection::target::Target;
-use crate::failure::{Failure, is_absent};
+use crate::failure::Failure;
 use crate::output::{self, Output, bytes};
 
 /// Show the cluster, reassign replicas, elect leaders and finalize upgrades.
@@ -66,29 +64,16 @@ pub(crate) async fn run(args: ClusterArgs, target: &Target, output: Output) -> R
         Action::Status => {
             let client = client()?;
             let (cluster, level, store, memory) = tokio::join!(
-                client.cluster_report(),
+                client.cluster(),
                 client.cluster_level(),
                 client.object_store(),
                 client.cluster_memory()
             );
-            let level = match level {
-                // A node of an older version has no such route.
-                Err(error) if is_absent(&error) => None,
-                level => Some(level),
-            };
-            let store = match store {
-                Err(error) if is_absent(&error) => Ok(None),
-                store => store.map(|store| store.state),
-            };
-            let memory = match memory {
-                Err(error) if is_absent(&error) => Ok(Vec::new()),
-                memory => memory.map(|memory| memory.nodes),
-            };
             let status = Status {
                 cluster: cluster?,
-                levels: level.transpose()?,
-                object_store: store?,
-                memory: memory?,
+                levels: level?,
+                object_store: store?.state,
+                memory: memory?.nodes,
             };
             output.one(&status, || shown(&status))
         }
@@ -169,8 +154,8 @@ pub(crate) fn copied(copy: &Copying) -> String {
 #[derive(Serialize)]
 struct Status {
     #[serde(flatten)]
-    cluster: ClusterReport,
-    levels: Option<ClusterLevel>,
+    cluster: Cluster,
+    levels: ClusterLevel,
     #[serde(skip_serializing_if = "Option::is_none")]
     object_store: Option<ObjectStoreState>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -247,11 +232,7 @@ fn shown(status: &Status) -> String {
     let health = match cluster.findings.first() {
         None => "healthy".to_owned(),
         Some(_) => {
-            let findings: Vec<String> = cluster
-                .findings
-                .iter()
-                .map(|it| told(&it.finding))
-                .collect();
+            let findings: Vec<String> = cluster.findings.iter().map(told).collect();
             format!("see below\n\n{}\n", findings.join("\n"))
         }
     };
@@ -261,12 +242,7 @@ fn shown(status: &Status) -> String {
             "Controller",
             format!("{controller} (term {})", cluster.term),
         ),
-        (
-            "Level",
-            levels
-                .as_ref()
-                .map_or_else(|| "not reported by this node's version".into(), level_line),
-        ),
+        ("Level", level_line(levels)),
         (
             "Partitions",
             format!(
@@ -283,7 +259,7 @@ fn shown(status: &Status) -> String {
     let listeners = cluster
         .nodes
         .iter()
-        .filter_map(|it| Some(format!("{} ({})", it.kafka_address.as_ref()?, it.node.id)));
+        .filter_map(|it| Some(format!("{} ({})", it.kafka_address.as_ref()?, it.id)));
     let listeners: Vec<_> = listeners.collect();
     if !listeners.is_empty() {
         fields.push(("Kafka", listeners.join(", ")));
@@ -294,7 +270,7 @@ fn shown(status: &Status) -> String {
             named
                 .entry(name)
                 .or_default()
-                .push(format!("{address} ({})", node.node.id));
+                .push(format!("{address} ({})", node.id));
         }
     }
     fields.extend(
@@ -304,9 +280,8 @@ fn shown(status: &Status) -> String {
     );
     fields.push(("Health", health));
     let mut text = output::fields(&fields);
-    let nodes: Vec<_> = cluster.nodes.iter().map(|it| it.node.clone()).collect();
     text.push_str("\n\n");
-    text.push_str(&crate::commands::node::table(&nodes));
+    text.push_str(&crate::commands::node::table(&cluster.nodes));
     let memory = memory_rows(&status.memory);
     if !memory.is_empty() {
         text.push_str("\n\n");

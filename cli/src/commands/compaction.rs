@@ -1,7 +1,7 @@
 //! Key compaction in `topic create|alter|describe|compact`.
 
 use clap::Args;
-use pilgrimage::api::v1::{Compacted, CompactionStatus, TopicDetails};
+use pilgrimage::api::v1::{Compacted, CompactionStatus, Topic};
 use pilgrimage::types::{CleanupPatch, CleanupPolicy, InvalidSettings, TopicName};
 
 use crate::input;
@@ -36,12 +36,11 @@ impl CleanupArgs {
 }
 
 /// The fields that a topic's description has about cleanup.
-pub(crate) fn fields(topic: &TopicDetails) -> Vec<(&'static str, String)> {
-    let settings = &topic.cleanup;
-    let mut fields = vec![("Cleanup", settings.cleanup.to_string())];
-    if settings.compacts() {
-        let tombstones = format!("kept for {}", millis(settings.tombstone_retention_ms));
-        let lag = format!("at least {}", millis(settings.min_compaction_lag_ms));
+pub(crate) fn fields(topic: &Topic) -> Vec<(&'static str, String)> {
+    let mut fields = vec![("Cleanup", topic.cleanup.to_string())];
+    if topic.cleanup.compacts() {
+        let tombstones = format!("kept for {}", millis(topic.tombstone_retention_ms));
+        let lag = format!("at least {}", millis(topic.min_compaction_lag_ms));
         fields.extend([("Tombstones", tombstones), ("Compaction lag", lag)]);
     }
     fields.extend(

@@ -20,9 +20,8 @@ use crate::output::printer::{Printer, RecordFormat};
 const AFTER_HELP: &str = "\
 Three forms:
   pilgrimage consume BROKER_ID      the next message, from a position that the broker stores: each
-                                    call advances it. --topic and --group select the position, and
-                                    --wait sets how long to wait. At most once: a message is lost
-                                    if the command fails after the broker has sent it.
+                                    call advances it once the message is printed. --topic and --group
+                                    select the position, and --wait sets how long to wait.
   pilgrimage consume --topic TOPIC  the topic's records, starting at --from. Stores no position: the
                                     same command returns the same records again.
   pilgrimage consume --group GROUP --topic TOPIC
@@ -30,7 +29,7 @@ Three forms:
                                     partitions; printed records are committed. With --queue, message
                                     by message from the queue of that name. Both are at least once.
 
-`--format raw` writes each value and a line feed, byte for byte what `pilgrimage produce` was given.
+`--format raw` writes each value and a line feed, byte for byte what `produce --format raw` was given.
 `--format text` escapes control characters on a terminal, and shows a tombstone as (tombstone).
 
 `--format ndjson` writes one line per record, from which `pilgrimage produce --format ndjson` stores
@@ -99,6 +98,9 @@ pub(crate) struct ConsumeArgs {
     /// Shows keys and values in the schema registry's wire format as JSON; filters see the JSON.
     #[arg(long, conflicts_with = "id")]
     decode: bool,
+    /// Also shows the copies that a redrive has appended for one queue or subscription.
+    #[arg(long, conflicts_with_all = ["id", "group"])]
+    redriven: bool,
 }
 
 /// Most records of one page.
@@ -152,8 +154,12 @@ pub(crate) async fn run(args: ConsumeArgs, target: &Target, output: Output) -> R
         Some(replica) if replica.eq_ignore_ascii_case("local") => ReadReplica::Local,
         _ => ReadReplica::Leader,
     };
+    let client = format.client(target, args.decode)?;
     let reader = Reader {
-        client: format.client(target, args.decode)?,
+        client: match args.redriven {
+            true => client.with_redriven(),
+            false => client,
+        },
         decode: args.decode,
         topic,
         partition: args.partition.map(Partition),

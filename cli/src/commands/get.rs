@@ -33,7 +33,7 @@ pub(crate) struct GetArgs {
     /// KEY is in base64, as `consume` shows binary keys.
     #[arg(long)]
     base64: bool,
-    /// The partition, if the records were sent to an explicit one.
+    /// Search only this partition.
     #[arg(long, short)]
     partition: Option<u32>,
     /// Shows a value in the schema registry's wire format as JSON.

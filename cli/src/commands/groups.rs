@@ -16,6 +16,7 @@ use pilgrimage::types::{Code, GroupName, TopicName, kafka_group_id, kafka_group_
 use serde::Serialize;
 use tokio::sync::Notify;
 
+use crate::commands::previews::Change;
 use crate::connection::target::Target;
 use crate::failure::{Exit, Failure};
 use crate::output::printer::{LAST, Printer};
@@ -54,6 +55,9 @@ enum Action {
         /// Only its offsets in this topic.
         #[arg(long, short)]
         topic: Option<TopicName>,
+        /// Only show what it would give up.
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 
@@ -117,7 +121,17 @@ pub(crate) async fn run(args: GroupArgs, target: &Target, output: Output) -> Res
             let result = client.reset_group(&group, &reset.request()).await?;
             output.one(&result, || moved(&result))
         }
-        Action::Delete { group, topic } => {
+        Action::Delete {
+            group,
+            topic,
+            dry_run,
+        } => {
+            if dry_run {
+                return Change::deletion("group", &group)
+                    .with(&serde_json::json!({"topic": topic}))?
+                    .print(&client, output)
+                    .await;
+            }
             let only = topic.as_ref().map(TopicName::as_str);
             client.delete_group(&group, only).await?;
             let id = label(group.as_str());

@@ -9,12 +9,12 @@ use futures_util::{StreamExt, stream};
 use pilgrimage::api::v1::{Encryption, TopicEncryption};
 use pilgrimage::broker::{EncryptionError, MasterKeys};
 use pilgrimage::client::Client;
-use pilgrimage::text_file;
 use pilgrimage::types::TopicName;
+use pilgrimage_core::text_file;
 use serde_json::json;
 
 use crate::connection::target::Target;
-use crate::failure::{Failure, is_absent};
+use crate::failure::Failure;
 use crate::output::{self, Output};
 
 /// Generate, rotate and replace the keys for encryption at rest.
@@ -200,15 +200,13 @@ fn status(encryption: &Encryption) -> String {
     format!("{}\n\n{table}", output::fields(&fields))
 }
 
-/// The topic's encryption for `topic describe`; none if it is off, or the node's version has none.
+/// The topic's encryption for `topic describe`; none if it is off.
 pub(crate) async fn of_topic(
     client: &Client,
     topic: &TopicName,
 ) -> Result<Option<TopicEncryption>, Failure> {
-    match client.topic_encryption(topic).await {
-        Err(error) if is_absent(&error) => Ok(None),
-        found => Ok(Some(found?).filter(|found| found.enabled)),
-    }
+    let found = client.topic_encryption(topic).await?;
+    Ok(found.enabled.then_some(found))
 }
 
 /// The last section of `topic describe`, for a topic with this many partitions.

@@ -4,10 +4,10 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use pilgrimage::metadata::{DataKeys, MasterKeys};
 use pilgrimage::record::{Batch, Codec, Format};
-use pilgrimage::storage::StdDisk;
-use pilgrimage::storage::inspect::{self, SegmentReport};
+use pilgrimage_metadata::{DataKeys, MasterKeys};
+use pilgrimage_storage::StdDisk;
+use pilgrimage_storage::inspect::{self, SegmentReport};
 use serde::Serialize;
 
 use crate::failure::Failure;
@@ -153,7 +153,7 @@ fn all_logs(paths: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
     Ok(all)
 }
 
-fn cannot_read(log: &Path) -> impl FnOnce(pilgrimage::storage::StorageError) -> Failure {
+fn cannot_read(log: &Path) -> impl FnOnce(pilgrimage_storage::StorageError) -> Failure {
     let log = log.display().to_string();
     move |error| Failure::failed(format!("read {log}: {error}"))
 }
@@ -259,10 +259,7 @@ impl std::fmt::Display for Shown<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match std::str::from_utf8(self.0) {
             Ok(text) => f.write_str(text),
-            Err(_) => {
-                f.write_str("hex:")?;
-                self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-            }
+            Err(_) => write!(f, "hex:{}", hex::encode(self.0)),
         }
     }
 }

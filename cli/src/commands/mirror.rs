@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 use pilgrimage::client::Client;
-use pilgrimage::mirror::{
+use pilgrimage::types::TopicName;
+use pilgrimage_mirror::{
     Check, Copier, Error, Event, Handover, Mode, Moved, Patterns, Progress, Sides, Status,
 };
-use pilgrimage::types::{Code, TopicName};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
@@ -91,10 +91,6 @@ enum Action {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
-            Error::Node(error) if error.code() == Some(Code::RouteNotFound) => {
-                Self::failed("the node is too old for mirrors")
-                    .hint("upgrade every node, then run `pilgrimage cluster finalize`")
-            }
             Error::Node(error) => error.into(),
             Error::Settings(_) => Self::usage(error.to_string()),
             Error::Kafka(_) | Error::Refused(_) => Self::failed(error.to_string()),
@@ -322,7 +318,7 @@ fn moved_text(moved: &Moved) -> String {
     Vec::from_iter(groups.chain(topics)).join("\n")
 }
 
-/// A line for `topic describe` if the topic is a mirror. Older nodes have none, and no such route.
+/// A line for `topic describe` if the topic is a mirror.
 pub(crate) async fn describe(client: &Client, topic: &TopicName) -> String {
     let mirrors = client.mirrors().await.into_iter().flat_map(|it| it.mirrors);
     let mut own = mirrors.filter(|it| it.topic == topic.as_str() && it.moved_at.is_none());

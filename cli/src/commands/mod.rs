@@ -25,6 +25,7 @@ pub(crate) mod mirror;
 pub(crate) mod moving;
 pub(crate) mod node;
 pub(crate) mod object_storage;
+mod previews;
 pub(crate) mod probe;
 pub(crate) mod produce;
 pub(crate) mod queues;

@@ -1,7 +1,7 @@
 //! Nodes: `node list|describe|drain|undrain|remove|replace`.
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{ClusterNode, DamagedRange, HeldPartition};
+use pilgrimage::api::v1::{ClusterNode, DamagedRange, DryRunAction, HeldPartition};
 use pilgrimage::client::Client;
 use pilgrimage::types::BrokerId;
 use serde::Serialize;
@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::commands::cluster;
 use crate::commands::moving::{self, Wait};
+use crate::commands::previews::Change;
 use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::output::{self, Output, bytes};
@@ -35,6 +36,9 @@ enum Action {
         node: BrokerId,
         #[command(flatten)]
         wait: Wait,
+        /// Only show what it would give up.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Cancel the drain or replacement of a node.
     Undrain {
@@ -57,6 +61,9 @@ enum Action {
         new: Option<BrokerId>,
         #[command(flatten)]
         wait: Wait,
+        /// Only show what it would give up.
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 
@@ -70,7 +77,16 @@ pub(crate) async fn run(args: NodeArgs, target: &Target, output: Output) -> Resu
         }
         Action::Describe { node: None } => asked(&client, output).await,
         Action::Describe { node: Some(node) } => describe(&client, &node, output).await,
-        Action::Drain { node, wait } => {
+        Action::Drain {
+            node,
+            wait,
+            dry_run,
+        } => {
+            if dry_run {
+                return Change::new(DryRunAction::Drain, "node", &node)
+                    .print(&client, output)
+                    .await;
+            }
             client.drain_node(&node, true).await?;
             if wait.wait {
                 moving::node(&client, &node).await?;
@@ -92,7 +108,17 @@ pub(crate) async fn run(args: NodeArgs, target: &Target, output: Output) -> Resu
                 format!("Node {node} is removed.")
             })
         }
-        Action::Replace { old, new, wait } => {
+        Action::Replace {
+            old,
+            new,
+            wait,
+            dry_run,
+        } => {
+            if dry_run {
+                return Change::new(DryRunAction::Replace, "node", &old)
+                    .print(&client, output)
+                    .await;
+            }
             replace(&client, &old, new.as_ref(), &wait, output).await
         }
     }

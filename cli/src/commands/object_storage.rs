@@ -1,7 +1,7 @@
 //! Object storage in `topic create|alter|describe|offload` and `cluster status`.
 
 use clap::{ArgAction, Args};
-use pilgrimage::api::v1::{ObjectStoreState, Offloaded, PartitionDetails, TopicDetails};
+use pilgrimage::api::v1::{ObjectStoreState, Offloaded, PartitionInfo, Topic};
 use pilgrimage::types::{TierPatch, TopicName};
 
 use crate::commands::topics::{Bound, optional};
@@ -32,14 +32,13 @@ impl TierArgs {
 }
 
 /// The fields that a topic's description has about the object store.
-pub(crate) fn fields(topic: &TopicDetails) -> Vec<(&'static str, String)> {
-    let tier = &topic.tier;
-    if !tier.tiered {
+pub(crate) fn fields(topic: &Topic) -> Vec<(&'static str, String)> {
+    if !topic.tiered {
         return vec![("Tiered", "no".into())];
     }
     let limits = [
-        tier.local_retention_ms.map(millis),
-        tier.local_retention_bytes.map(bytes),
+        topic.local_retention_ms.map(millis),
+        topic.local_retention_bytes.map(bytes),
     ];
     let limits = limits.into_iter().flatten().reduce(|a, b| a + ", " + &b);
     vec![
@@ -54,17 +53,17 @@ pub(crate) fn fields(topic: &TopicDetails) -> Vec<(&'static str, String)> {
 }
 
 /// A paragraph on where the partitions' records are; empty unless the topic is tiered.
-pub(crate) fn describe(topic: &TopicDetails, partitions: &[PartitionDetails]) -> String {
-    if !topic.tier.tiered {
+pub(crate) fn describe(topic: &Topic, partitions: &[PartitionInfo]) -> String {
+    if !topic.tiered {
         return String::new();
     }
     let rows = partitions.iter().map(|it| {
         vec![
-            it.info.partition.to_string(),
-            it.tiers.local_start.to_string(),
-            it.tiers.uploaded_to.to_string(),
-            bytes(it.tiers.local_bytes),
-            bytes(it.tiers.remote_bytes),
+            it.partition.to_string(),
+            it.local_start.to_string(),
+            it.uploaded_to.to_string(),
+            bytes(it.local_bytes),
+            bytes(it.remote_bytes),
         ]
     });
     let headings = [

@@ -2,15 +2,17 @@
 
 use clap::{Args, Subcommand};
 use pilgrimage::api::v1::{
-    self, Acknowledged, DeadLetterId, GroupOffset, QueueConfigPatch, QueueDetails, QueueItem,
-    QueueItems, QueuePatch, QueueReport, ReleaseWithReason, Snooze,
+    self, Acknowledged, DeadLetterId, DryRunAction, GroupOffset, Queue, QueueList, QueuePatch,
+    QueueReport, QueueSummary, Release, Snooze,
 };
-use pilgrimage::types::{GroupName, TopicName, limits};
+use pilgrimage::types::{GroupName, TopicName};
+use pilgrimage_core::types::limits;
 use serde::Serialize;
 
 use crate::commands::fairness::{self, FairnessArgs};
 use crate::commands::groups::{ResetArgs, moved};
 use crate::commands::messages::{self, MessageAction};
+use crate::commands::previews::Change;
 use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::output::{self, Output, millis};
@@ -37,6 +39,12 @@ enum Action {
         queue: GroupName,
         #[command(flatten)]
         settings: Settings,
+        /// Remove topics even if they have unfinished messages.
+        #[arg(long)]
+        force: bool,
+        /// Only show what it would give up.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Stop delivering until the queue is resumed. Its consumers see it empty.
     Pause {
@@ -107,19 +115,22 @@ enum Action {
     },
     /// Delete a queue. Its topics are kept.
     ///
-    /// A running worker creates the queue again, and gets its unfinished messages. To be rid of those, use `queue reset --to latest`.
+    /// A running worker creates the queue again with the same settings, and gets its unfinished messages. To be rid of those, use `queue reset --to latest`.
     Delete {
         /// The queue's name.
         queue: GroupName,
         /// Do not wait for dead letters that are still being copied. They are lost.
         #[arg(long)]
         force: bool,
+        /// Only show what it would give up.
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 
 #[derive(Debug, Clone, Args)]
 struct Settings {
-    /// A topic that the queue consumes; may be repeated. Default: the topic with the queue's name.
+    /// A topic that the queue consumes; may be repeated. Replaces the current topics. Default: the topic with the queue's name.
     #[arg(long = "topic", short, value_name = "TOPIC")]
     topics: Vec<TopicName>,
     /// Start position of a new queue: earliest, latest, or a time (2026-01-31, RFC 3339, -1h,
@@ -164,7 +175,7 @@ struct Settings {
     /// Maximum in-flight messages per partition.
     #[arg(long)]
     max_in_flight: Option<u32>,
-    /// Whether retention keeps unacknowledged messages.
+    /// Whether retention and compaction keep unacknowledged messages and pending dead letters.
     #[arg(long, value_name = "true|false")]
     keep_unfinished: Option<bool>,
 }
@@ -177,7 +188,7 @@ struct Deleted {
 #[derive(Debug, Serialize)]
 struct Described {
     #[serde(flatten)]
-    details: QueueDetails,
+    details: Queue,
     #[serde(skip_serializing_if = "Option::is_none")]
     report: Option<QueueReport>,
 }
@@ -187,36 +198,34 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
     let client = target.client()?;
     match args.action {
         Action::List => {
-            let QueueItems {
+            let QueueList {
                 queues, missing, ..
-            } = client.queue_items().await?;
+            } = client.queues().await?;
             if let Some(missing) = missing {
                 output::remark(&format!("the list may be incomplete: {missing}"));
             }
             output.many(&queues, || list(&queues))
         }
         Action::Describe { queue } => {
-            // An older cluster has no report, and neither has a queue with an offline partition.
+            // A queue with an offline partition has no report.
             let report = async { Ok(client.queue_report(&queue).await.ok()) };
-            let (details, report) = tokio::try_join!(client.queue_details(&queue), report)?;
+            let (details, report) = tokio::try_join!(client.queue(&queue), report)?;
             let queue = Described { details, report };
             output.one(&queue, || describe(&queue.details, queue.report.as_ref()))
         }
-        Action::Set { queue, settings } => {
+        Action::Set {
+            queue,
+            settings,
+            force,
+            dry_run,
+        } => {
             let topics = settings
                 .topics
                 .into_iter()
                 .map(String::from)
                 .collect::<Vec<_>>();
-            let mut patch = QueueConfigPatch::default();
-            patch.latest_per_key = settings.latest_per_key;
-            patch.fair = settings.fairness.fair;
-            patch.key_concurrency = settings.fairness.key_concurrency;
-            patch.key_rate = settings.fairness.key_rate;
-            (patch.concurrency, patch.rate) = (settings.concurrency, settings.rate);
             let urgent = Vec::from_iter(settings.urgent.into_iter().map(String::from));
-            patch.urgent = (settings.no_urgent || !urgent.is_empty()).then_some(urgent);
-            patch.settings = QueuePatch {
+            let patch = QueuePatch {
                 topics: (!topics.is_empty()).then_some(topics),
                 start: settings.start,
                 lock: settings.lock,
@@ -227,8 +236,24 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
                 dead_letter: settings.dead_letter,
                 max_in_flight: settings.max_in_flight,
                 keep_unfinished: settings.keep_unfinished,
+                latest_per_key: settings.latest_per_key,
+                fair: settings.fairness.fair,
+                key_concurrency: settings.fairness.key_concurrency,
+                key_rate: settings.fairness.key_rate,
+                concurrency: settings.concurrency,
+                rate: settings.rate,
+                urgent: (settings.no_urgent || !urgent.is_empty()).then_some(urgent),
             };
-            let queue = client.put_queue_config(&queue, &patch).await?;
+            if dry_run {
+                return Change::new(DryRunAction::Put, "queue", &queue)
+                    .with(&patch)?
+                    .print(&client, output)
+                    .await;
+            }
+            let queue = match force {
+                true => client.force_put_queue(&queue, &patch).await?,
+                false => client.put_queue(&queue, &patch).await?,
+            };
             output.one(&queue, || describe(&queue, None))
         }
         Action::Pause { queue } => {
@@ -245,7 +270,7 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
             delay,
             reason,
         } => {
-            let mut release = ReleaseWithReason::from(token);
+            let mut release = Release::from(token);
             (release.delay, release.reason) = (delay, reason);
             let released = client.release(&queue, &[release]).await?;
             acknowledged(&released, "message released", output)
@@ -294,7 +319,16 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
             let result = client.reset_queue(&queue, &reset.request()).await?;
             output.one(&result, || moved(&result))
         }
-        Action::Delete { queue, force } => {
+        Action::Delete {
+            queue,
+            force,
+            dry_run,
+        } => {
+            if dry_run {
+                return Change::deletion("queue", &queue)
+                    .print(&client, output)
+                    .await;
+            }
             match force {
                 true => client.force_delete_queue(&queue).await?,
                 false => client.delete_queue(&queue).await?,
@@ -366,11 +400,11 @@ fn state(is_paused: bool) -> String {
     if is_paused { "paused" } else { "active" }.into()
 }
 
-fn list(queues: &[QueueItem]) -> String {
+fn list(queues: &[QueueSummary]) -> String {
     let rows = queues.iter().map(|queue| {
-        let counts = &queue.summary.counts;
+        let counts = &queue.counts;
         let counts = [counts.ready, counts.in_flight, counts.delayed, counts.dead];
-        let name = std::iter::once(queue.summary.queue.clone());
+        let name = std::iter::once(queue.queue.clone());
         name.chain(counts.map(|count| count.to_string()))
             .chain([state(queue.paused)])
             .collect()
@@ -382,7 +416,7 @@ fn list(queues: &[QueueItem]) -> String {
 }
 
 /// The settings of the whole queue that are set. Each makes it fair.
-fn queue_limits(of: &QueueDetails) -> Vec<(&'static str, String)> {
+fn queue_limits(of: &Queue) -> Vec<(&'static str, String)> {
     let all = [
         (of.concurrency != 0).then(|| ("Concurrency", of.concurrency.to_string())),
         (of.rate != "none").then(|| ("Rate", of.rate.clone())),
@@ -410,20 +444,19 @@ fn report_fields(report: &QueueReport) -> Vec<(&'static str, String)> {
     fields
 }
 
-fn describe(details: &QueueDetails, report: Option<&QueueReport>) -> String {
-    let queue = &details.queue;
-    if let Some(warning) = &details.warning {
+fn describe(queue: &Queue, report: Option<&QueueReport>) -> String {
+    if let Some(warning) = &queue.warning {
         output::warn(warning);
     }
-    if let Some(error) = &details.dead_letter_error {
+    if let Some(error) = &queue.dead_letter_error {
         output::warn(&format!("dead letters cannot be copied: {error}"));
     }
     let (settings, counts) = (&queue.settings, &queue.counts);
-    let whole = queue_limits(details);
-    let is_fair = details.fair || !whole.is_empty();
+    let whole = queue_limits(queue);
+    let is_fair = queue.fair || !whole.is_empty();
     let mut fields = vec![
         ("Queue", queue.queue.clone()),
-        ("State", state(details.paused)),
+        ("State", state(queue.paused)),
         ("Topics", settings.topics.join(", ")),
         ("Lock", millis(settings.lock_ms.into())),
         (
@@ -452,7 +485,7 @@ fn describe(details: &QueueDetails, report: Option<&QueueReport>) -> String {
         ),
         (
             "Per key",
-            if details.latest_per_key {
+            if queue.latest_per_key {
                 "latest only"
             } else {
                 "every record"
@@ -461,7 +494,7 @@ fn describe(details: &QueueDetails, report: Option<&QueueReport>) -> String {
         ),
         (
             "Fair",
-            fairness::summary(is_fair, details.key_concurrency, &details.key_rate),
+            fairness::summary(is_fair, queue.key_concurrency, &queue.key_rate),
         ),
     ];
     fields.extend(whole);
@@ -488,11 +521,11 @@ fn describe(details: &QueueDetails, report: Option<&QueueReport>) -> String {
         ("Dead", counts.dead.to_string()),
         ("Expired", counts.expired.to_string()),
     ]);
-    let lock = details.oldest_lock_ms;
+    let lock = queue.oldest_lock_ms;
     fields.extend(lock.map(|ms| ("Oldest lock", output::span(ms))));
-    let exits = details.exits.unwrap_or_default();
+    let exits = queue.exits.unwrap_or_default();
     let rare = [
-        ("Dying", details.dying),
+        ("Dying", queue.dying),
         ("Dropped", exits.dropped),
         ("Cancelled", exits.cancelled),
         ("Replaced", exits.replaced),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use pilgrimage::metadata::{Remains, Survivor};
+use pilgrimage_metadata::{Remains, Survivor};
 use serde_json::json;
 use uuid::Uuid;
 

@@ -118,6 +118,9 @@ impl Set {
 
 /// Runs `source`.
 pub(crate) async fn run(args: SourceArgs, target: &Target, output: Output) -> Result<(), Failure> {
+    let hint = "a source gets its URL from the node, and `pilgrimage source describe` shows it. \
+        A node behind a proxy that hides its responses can be named with PILGRIMAGE_URL";
+    target.confirm_node(hint).await?;
     let client = target.client()?;
     match args.action {
         Action::Set(set) => {

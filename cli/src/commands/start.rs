@@ -22,6 +22,7 @@ use pilgrimage::config::{
     Config, ConfigError, LogFormat, NodeConfig, NodeConfigError, NodeOptions, Options,
 };
 use pilgrimage::server::{self, Running, ServerError, StartError};
+use pilgrimage::types::BrokerId;
 
 use crate::commands::local_cluster;
 use crate::commands::local_cluster::Companions;
@@ -91,6 +92,15 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     bootstrap_expect: Option<u32>,
+    /// Upgrade data from before 0.8.0 without waiting for these nodes, which are lost for good; comma-separated.
+    #[arg(
+        long,
+        value_name = "NODE",
+        value_delimiter = ',',
+        env = "PILGRIMAGE_FINALIZE_WITHOUT",
+        hide_env_values = true
+    )]
+    finalize_without: Option<Vec<BrokerId>>,
     /// Address for the other nodes (TCP and UDP), HOST:PORT or PORT [default: that of --listen, port + 1000].
     #[arg(
         long,
@@ -289,6 +299,7 @@ impl StartArgs {
         self.kafka.apply(&mut options);
         self.object_store.apply(&mut options);
         options.bootstrap_expect = self.bootstrap_expect;
+        options.finalize_without = self.finalize_without.clone();
         options.shutdown_timeout = self.shutdown_timeout;
         options.memory_limit = self.memory_limit;
         options

@@ -148,12 +148,7 @@ fn with_subject(mut params: CertificateParams, common_name: &str, days: u32) -> 
 /// The CA's name follows from its key: two CAs differ in name, and later commands need not parse `ca.pem`.
 fn ca_name(key: &KeyPair) -> String {
     let id = CertificateParams::default().key_identifier(key);
-    let id: String = id
-        .iter()
-        .take(8)
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
-    format!("Pilgrimage development CA {id}")
+    format!("Pilgrimage development CA {}", hex::encode(&id[..8]))
 }
 
 fn ca_params(key: &KeyPair) -> CertificateParams {
@@ -168,7 +163,7 @@ fn read_ca(dir: &Path) -> Result<Issuer<'static, KeyPair>, Failure> {
         |what| Failure::failed(what).hint("`pilgrimage tls init` makes a CA; --dir says where");
     let read = |name| {
         let path = dir.join(name);
-        let text = pilgrimage::text_file::read_pem(&path);
+        let text = pilgrimage_core::text_file::read_pem(&path);
         text.map_err(|error| unusable(format!("read {}: {error}", path.display())))
     };
     let certificate = CertificateDer::from_pem_slice(read("ca.pem")?.as_bytes());

@@ -3,14 +3,15 @@
 use std::str::FromStr;
 
 use pilgrimage::client::Client;
-use pilgrimage::types::{CleanupPatch, TopicConfigPatch, TopicName, limits};
+use pilgrimage::types::{CleanupPatch, TopicName, TopicPatch};
+use pilgrimage_core::types::limits;
 
 use crate::failure::{Failure, is_absent};
 use crate::output;
 
 /// A maximum, or none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct MaxPartitions(Option<u32>);
+pub(crate) struct MaxPartitions(pub(crate) Option<u32>);
 
 impl FromStr for MaxPartitions {
     type Err = String;
@@ -55,19 +56,19 @@ pub(crate) async fn check_on_node(
     client: &Client,
     topic: &TopicName,
     given: Option<MaxPartitions>,
-    patch: &TopicConfigPatch,
+    patch: &TopicPatch,
 ) -> Result<(), Failure> {
     let Some(MaxPartitions(max)) = given else {
         return Ok(());
     };
-    let probe = match client.topic_details(topic).await {
+    let probe = match client.topic(topic).await {
         // The node checks the caller's rights before it misses the topic.
         Err(error) if is_absent(&error) => None,
         found => {
             let found = found?;
-            let cleanup = patch.cleanup.cleanup.unwrap_or(found.cleanup.cleanup);
+            let cleanup = patch.cleanup.unwrap_or(found.cleanup);
             match max {
-                Some(max) if max < found.topic.partitions || cleanup.compacts() => Some(max),
+                Some(max) if max < found.partitions || cleanup.compacts() => Some(max),
                 _ => return Ok(()),
             }
         }
@@ -93,14 +94,6 @@ pub(crate) async fn set(
         output::remark("note: the topic grows only while the autoscaler is enabled");
     }
     Ok(())
-}
-
-/// The topic's maximum; none on a node that predates the autoscaler.
-pub(crate) async fn get(client: &Client, topic: &TopicName) -> Result<Option<u32>, Failure> {
-    match client.max_partitions(topic).await {
-        Err(error) if is_absent(&error) => Ok(None),
-        max => Ok(max?),
-    }
 }
 
 /// What `topic describe` adds.

@@ -3,17 +3,21 @@
 use std::str::FromStr;
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{PartitionDetails, TopicDetails, TopicEncryption, TopicSummary};
+use pilgrimage::api::v1::{DryRunAction, PartitionInfo, Topic, TopicEncryption, TopicSummary};
+use pilgrimage::client::Creation;
 use pilgrimage::types::{
-    Compression, Durability, Offset, Partition, TimestampType, TopicConfigPatch, TopicName,
-    TopicPatch, UncleanElection, limits,
+    Compression, Durability, Offset, Partition, TimestampType, TopicName, TopicPatch,
+    UncleanElection,
 };
+use pilgrimage_core::types::limits;
 use serde::Serialize;
+use serde_json::json;
 
 use crate::commands::compaction::{self, CleanupArgs};
 use crate::commands::keys;
 use crate::commands::node;
 use crate::commands::object_storage::{self, TierArgs};
+use crate::commands::previews::Change;
 use crate::commands::topic_growth::{self, MaxPartitions};
 use crate::connection::target::Target;
 use crate::failure::Failure;
@@ -53,9 +57,12 @@ enum Action {
         name: TopicName,
         #[command(flatten)]
         settings: Settings,
-        /// Add partitions even if the topic has pending reminders or is a FIFO queue.
+        /// Add partitions even if the topic has a backlog with key_ordered or latest_per_key, or is a FIFO queue.
         #[arg(long, requires = "partitions")]
         force: bool,
+        /// Only show what it would give up.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Delete a topic and all its records.
     Delete {
@@ -67,12 +74,15 @@ enum Action {
         /// Give up dead letters that are still being copied, and the offsets of a mirror's moved groups.
         #[arg(long)]
         force: bool,
+        /// Only show what it would give up.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Seal the active segments of a compacted topic and compact it now.
     Compact {
         /// The topic's name.
         name: TopicName,
-        /// Also remove replaced records whose dead letters are still being copied. Those letters lack their contents.
+        /// Also remove replaced records that queues and subscriptions have not finished, and pending dead letters.
         #[arg(long)]
         force: bool,
     },
@@ -94,6 +104,9 @@ enum Action {
         /// Do not wait for dead letters that are still being copied. They are lost.
         #[arg(long)]
         force: bool,
+        /// Only show what it would give up.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Bring partitions that lost every complete replica (data_lost) back online, without the lost records.
     Recover {
@@ -188,8 +201,8 @@ pub(crate) fn optional(
 }
 
 impl Settings {
-    fn patch(self) -> Result<TopicConfigPatch, Failure> {
-        let cleanup = self.cleanup.patch();
+    fn patch(self) -> Result<TopicPatch, Failure> {
+        let (cleanup, tier) = (self.cleanup.patch(), self.tier.patch());
         topic_growth::check(self.max_partitions, self.partitions)?;
         topic_growth::check_cleanup(self.max_partitions, &cleanup)?;
         let max_record_bytes = self
@@ -198,7 +211,7 @@ impl Settings {
                 u32::try_from(n).map_err(|_| Failure::usage("--max-record-bytes is too large"))
             })
             .transpose()?;
-        let settings = TopicPatch {
+        Ok(TopicPatch {
             partitions: self.partitions,
             replication_factor: self.replication.and_then(|copies| copies.0),
             auto_replication: self
@@ -236,18 +249,21 @@ impl Settings {
                     _ => UncleanElection::Manual,
                 }
             }),
-        };
-        let mut patch = TopicConfigPatch::from((settings, cleanup));
-        patch.tier = self.tier.patch();
-        Ok(patch)
+            cleanup: cleanup.cleanup,
+            tombstone_retention_ms: cleanup.tombstone_retention_ms,
+            min_compaction_lag_ms: cleanup.min_compaction_lag_ms,
+            tiered: tier.tiered,
+            local_retention_ms: tier.local_retention_ms,
+            local_retention_bytes: tier.local_retention_bytes,
+        })
     }
 }
 
 #[derive(Debug, Serialize)]
 struct Described<'a> {
     #[serde(flatten)]
-    topic: &'a TopicDetails,
-    partition_list: &'a [PartitionDetails],
+    topic: &'a Topic,
+    partition_list: &'a [PartitionInfo],
     #[serde(skip_serializing_if = "Option::is_none")]
     max_partitions: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -267,9 +283,9 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
             let max_partitions = settings.max_partitions;
             let patch = settings.patch()?;
             topic_growth::check_on_node(&client, &name, max_partitions, &patch).await?;
-            let (topic, verb) = match client.create_topic_with(&name, &patch).await? {
-                (true, topic) => (topic, "created"),
-                (false, topic) => (topic, "already exists with the same settings:"),
+            let (topic, verb) = match client.create_topic(&name, &patch).await? {
+                Creation::Created(topic) => (topic, "created"),
+                Creation::Existed(topic) => (topic, "already exists with the same settings:"),
             };
             topic_growth::set(&client, &name, max_partitions).await?;
             output.one(&topic, || {
@@ -281,15 +297,15 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
             output.many(&topics, || list(&topics))
         }
         Action::Describe { name } => {
-            let topic = client.topic_details(&name).await?;
-            let partitions = client.partition_details(&name).await?.partitions;
+            let topic = client.topic(&name).await?;
+            let partitions = client.partitions(&name).await?.partitions;
             let nodes = match client.nodes().await {
                 // Corrupt ranges are shown only to a caller who may describe the cluster.
                 Err(error) if error.status() == Some(403) => Vec::new(),
                 nodes => nodes?.nodes,
             };
             let encryption = keys::of_topic(&client, &name).await?;
-            let max_partitions = topic_growth::get(&client, &name).await?;
+            let max_partitions = client.max_partitions(&name).await?;
             let damage = node::damage(&nodes, |range| range.topic == name.as_str());
             let mirror = super::mirror::describe(&client, &name).await;
             output.one(
@@ -303,7 +319,7 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
                     let partitions = list_partitions(&partitions)
                         + &object_storage::describe(&topic, &partitions)
                         + &topic_growth::describe(max_partitions)
-                        + &keys::describe(encryption.as_ref(), topic.topic.partitions);
+                        + &keys::describe(encryption.as_ref(), topic.partitions);
                     format!("{}\n\n{partitions}{mirror}{damage}", describe(&topic))
                 },
             )
@@ -312,35 +328,49 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
             name,
             settings,
             force,
+            dry_run,
         } => {
             let max_partitions = settings.max_partitions;
             let patch = settings.patch()?;
-            if patch == TopicConfigPatch::default() && max_partitions.is_none() {
+            if patch == TopicPatch::default() && max_partitions.is_none() {
                 return Err(Failure::usage(
                     "nothing to alter: name at least one setting",
                 ));
             }
             topic_growth::check_on_node(&client, &name, max_partitions, &patch).await?;
+            if dry_run {
+                let mut settings = json!(patch);
+                if let Some(MaxPartitions(most)) = max_partitions {
+                    settings["autoscaling"] = json!({"max_partitions": most});
+                }
+                let change = Change::new(DryRunAction::Put, "topic", &name).with(&settings)?;
+                return change.print(&client, output).await;
+            }
             let topic = match force {
                 true => client.force_alter_topic(&name, &patch).await?,
-                false => client.alter_topic_with(&name, &patch).await?,
+                false => client.alter_topic(&name, &patch).await?,
             };
             topic_growth::set(&client, &name, max_partitions).await?;
             output.one(&topic, || {
                 format!("topic {name} altered\n{}", describe(&topic))
             })
         }
-        Action::Delete { name, yes, force } => {
+        Action::Delete {
+            name,
+            yes,
+            force,
+            dry_run,
+        } => {
+            let (change, mut client) = (Change::deletion("topic", &name), client);
+            if dry_run {
+                return change.print(&client, output).await;
+            }
             if !yes {
                 let cluster = target.describe()?;
                 let question = format!(
                     "Delete topic {name} and all its records from {cluster}? Type its name: "
                 );
-                input::confirm(
-                    &question,
-                    name.as_str(),
-                    &format!("topic {name} was not deleted"),
-                )?;
+                client = change.confirm(&client, &question).await?;
             }
             match force {
                 true => client.force_delete_topic(&name).await?,
@@ -366,7 +396,14 @@ pub(crate) async fn run(args: TopicArgs, target: &Target, output: Output) -> Res
             partition,
             before,
             force,
+            dry_run,
         } => {
+            if dry_run {
+                return Change::new(DryRunAction::Trim, "topic", &name)
+                    .with(&json!({"partition": partition, "before": before}))?
+                    .print(&client, output)
+                    .await;
+            }
             let (partition, before) = (Partition(partition), Offset(before));
             let trimmed = match force {
                 true => client.force_trim(&name, partition, before).await?,
@@ -399,8 +436,7 @@ fn kept(bound: Option<u64>, show: impl Fn(u64) -> String) -> String {
     bound.map_or_else(|| "unbounded".to_owned(), show)
 }
 
-fn describe(details: &TopicDetails) -> String {
-    let t = &details.topic;
+fn describe(t: &Topic) -> String {
     let replication = format!(
         "{}{} (at least {} in sync)",
         t.replication_factor,
@@ -451,8 +487,8 @@ fn describe(details: &TopicDetails) -> String {
         ("Durability", durability.into()),
         ("Unclean election", unclean.into()),
     ];
-    fields.extend(compaction::fields(details));
-    fields.extend(object_storage::fields(details));
+    fields.extend(compaction::fields(t));
+    fields.extend(object_storage::fields(t));
     output::fields(&fields)
 }
 
@@ -489,8 +525,8 @@ fn list(topics: &[TopicSummary]) -> String {
     )
 }
 
-fn list_partitions(partitions: &[PartitionDetails]) -> String {
-    let partitions = partitions.iter().map(|it| &it.info);
+fn list_partitions(partitions: &[PartitionInfo]) -> String {
+    let partitions = partitions.iter();
     let rows = partitions
         .clone()
         .map(|p| {

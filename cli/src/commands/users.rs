@@ -5,6 +5,7 @@ use pilgrimage::api::v1::{Quota, User, UserPatch};
 use pilgrimage::client::Client;
 use serde_json::json;
 
+use crate::commands::previews::Change;
 use crate::connection::target::Target;
 use crate::failure::{Exit, Failure, is_absent};
 use crate::input;
@@ -192,12 +193,15 @@ pub(crate) async fn run(args: UserArgs, target: &Target, output: Output) -> Resu
             output.one(&user, || output::fields(&fields(&user)))
         }
         Action::Delete { name, yes } => {
+            let mut client = client.clone();
             if !yes {
                 let question = format!(
                     "Delete user {name} with their API keys and ACLs from {}? Type the name: ",
                     target.describe()?
                 );
-                input::confirm(&question, &name, &format!("user {name} was not deleted"))?;
+                client = Change::deletion("user", &name)
+                    .confirm(&client, &question)
+                    .await?;
             }
             client.delete_user(&name).await.map_err(missing)?;
             output.one(&json!({"deleted": name}), || format!("user {name} deleted"))

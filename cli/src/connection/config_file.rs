@@ -28,7 +28,7 @@ pub(crate) fn read(name: &str) -> Result<Option<(PathBuf, Vec<u8>)>, Failure> {
     let Some(path) = dir().map(|dir| dir.join(name)) else {
         return Ok(None);
     };
-    match std::fs::read(&path).and_then(pilgrimage::text_file::decode) {
+    match std::fs::read(&path).and_then(pilgrimage_core::text_file::decode) {
         Ok(text) => Ok(Some((path, text.into_bytes()))),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(Failure::failed(format!("read {}: {error}", path.display()))),

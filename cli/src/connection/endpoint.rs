@@ -137,7 +137,7 @@ impl TlsOptions {
 
 fn read_pem(what: &str, path: &Path) -> Result<String, Failure> {
     let cannot = |why: String| Failure::usage(format!("read {what} {}: {why}", path.display()));
-    match pilgrimage::text_file::read_pem(path) {
+    match pilgrimage_core::text_file::read_pem(path) {
         Ok(pem) if pem.contains("-----BEGIN ") => Ok(pem),
         Ok(_) => Err(cannot("it is not in PEM format".into())),
         Err(error) => Err(cannot(error.to_string())),

@@ -128,6 +128,38 @@ impl Target {
         }
     }
 
+    /// Fails if `--url` is not a node. It is for commands whose objects have a URL too, which a user may give there by
+    /// mistake. That server must get no token, so it is asked without one.
+    pub(crate) async fn confirm_node(&self, hint: &str) -> Result<(), Failure> {
+        let is_new = |url: &String| !url.is_empty() && url_from_env().as_ref() != Some(url);
+        if !self.url.as_ref().is_some_and(is_new) {
+            return Ok(());
+        }
+        let address = self.address()?;
+        if address.context.is_some() || address.has_login()? {
+            return Ok(());
+        }
+        let mut endpoint = self.endpoint_at(&address)?;
+        endpoint.security.credentials = None;
+        let error = match endpoint.client(options())?.whoami().await {
+            Ok(_) => return Ok(()),
+            Err(error) => error,
+        };
+        match (&error, error.code()) {
+            // A path of a node, such as that of a source, is an endpoint too.
+            (_, Some(Code::RouteNotFound)) => {}
+            (_, Some(_)) => return Ok(()),
+            // A proxy's node may be down.
+            (ClientError::Unexpected { status: ..500, .. }, _) => {}
+            _ => return Err(error.into()),
+        }
+        let why = format!(
+            "--url names the node, but {} does not respond as one",
+            address.url()
+        );
+        Err(Failure::usage(why).hint(hint))
+    }
+
     /// The cluster that a command reaches, and what has chosen it.
     pub(crate) fn describe(&self) -> Result<String, Failure> {
         let address = self.address()?;
@@ -297,7 +329,7 @@ impl Target {
                     return Ok(Some(found));
                 }
             }
-            Err(error @ ClientError::Connect { .. }) if neighbour.is_some() && !error.is_tls() => {
+            Err(ClientError::Connect { .. }) if neighbour.is_some() => {
                 // Nothing tells whether the two belong to one cluster.
                 let own = neighbour.iter().filter(|entry| entry.url != url);
                 own.for_each(|entry| {

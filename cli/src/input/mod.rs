@@ -1,6 +1,5 @@
 //! What people write on the command line: spans of time, sizes, pairs.
 
-pub(crate) mod encoding;
 pub(crate) mod json_filter;
 pub(crate) mod key;
 pub(crate) mod prompt;
@@ -8,7 +7,7 @@ pub(crate) mod prompt;
 use std::io::{BufRead, IsTerminal, Write};
 use std::time::Duration;
 
-use pilgrimage::group::Subscription;
+use pilgrimage::broker::GroupTopics;
 use pilgrimage::types::{TopicName, duration_hint, parse_size, parse_span};
 
 use crate::failure::Failure;
@@ -33,7 +32,7 @@ pub(crate) fn confirm(question: &str, word: &str, refused: &str) -> Result<(), F
 
 /// A topic's name, or a pattern of them.
 pub(crate) fn topic_or_pattern(text: &str) -> Result<String, String> {
-    let parsed = Subscription::try_from(vec![text.to_owned()]);
+    let parsed = GroupTopics::try_from(vec![text.to_owned()]);
     parsed.map_err(|error| error.to_string())?;
     Ok(text.to_owned())
 }

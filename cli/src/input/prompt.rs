@@ -4,9 +4,9 @@ use std::cell::RefCell;
 use std::io::{IsTerminal, Read, Write};
 
 use pilgrimage::types::Secret;
+use pilgrimage_core::text_file::{self, Decoder};
 
 use crate::failure::Failure;
-use crate::input::encoding::Decoder;
 
 /// Longest line that is read. An OIDC token can have several KiB.
 const LINE_BYTES_MAX: usize = 64 * 1024;
@@ -53,13 +53,13 @@ pub(crate) fn secrets(label: &str) -> Result<Vec<Secret>, Failure> {
     if is_interactive() {
         return Ok(vec![secret(label, true)?]);
     }
-    let (mut input, mut decoder) = (Vec::new(), Decoder::default());
+    let mut input = Vec::new();
     let read = std::io::stdin()
         .take(LINE_BYTES_MAX as u64)
         .read_to_end(&mut input);
     read.map_err(|error| Failure::failed(format!("read stdin: {error}")))?;
-    let bytes = [decoder.decode(&input)?, decoder.decode(&[])?].concat();
-    let text = String::from_utf8(bytes).map_err(|_| Failure::usage("stdin is not UTF-8"))?;
+    let text =
+        text_file::decode(input).map_err(|error| Failure::usage(format!("stdin: {error}")))?;
     Ok(text
         .lines()
         .filter(|it| !it.trim().is_empty())
@@ -84,16 +84,16 @@ fn line(label: &str) -> Result<String, Failure> {
             label.to_lowercase()
         ))
     };
-    let mut line = Vec::new();
+    let mut line = String::new();
     let mut stdin = std::io::stdin().lock();
-    // Byte by byte, so that the next line stays in the buffer of stdin. The first two bytes are decoded together.
-    while line.first() != Some(&b'\n') && line.last() != Some(&b'\n') {
+    // Byte by byte, so that the next line stays in the buffer of stdin.
+    while !line.ends_with('\n') {
         let mut byte = [0];
         let count = stdin
             .read(&mut byte)
             .map_err(|error| cannot(error.to_string()))?;
-        let decoded = DECODER.with_borrow_mut(|decoder| decoder.decode(&byte[..count]));
-        line.extend(decoded.map_err(|failure| cannot(failure.message))?);
+        let decoded = DECODER.with_borrow_mut(|decoder| decoder.decode(&byte[..count], count == 0));
+        line += &decoded.map_err(|error| cannot(error.to_string()))?;
         if LINE_BYTES_MAX < line.len() {
             return Err(cannot("the line is longer than 64 KiB".into()));
         }
@@ -101,8 +101,6 @@ fn line(label: &str) -> Result<String, Failure> {
             break;
         }
     }
-    let line =
-        String::from_utf8(line).map_err(|_| cannot("it is not UTF-8 or UTF-16 text".into()))?;
     let line = line.lines().next().unwrap_or_default();
     Ok(line.trim_end_matches('\r').to_owned())
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pilgrimage::types::limits;
+use pilgrimage_core::types::limits;
 use serde::Serialize;
 use serde_json::value::RawValue;
 

@@ -71,7 +71,7 @@ fn ndjson<T: Serialize>(things: &[T]) -> Result<(), Failure> {
 pub(crate) fn yaml<T: Serialize>(thing: &T) -> Result<String, Failure> {
     // The YAML serializer takes numbers only as integers or floats. Each goes through it as a random
     // word, short enough not to be folded, and is put back afterwards.
-    let mark = format!("n{:x}", uuid::Uuid::new_v4().as_u128() >> 32);
+    let mark = format!("n{:x}", rand::random::<u128>() >> 32);
     let mut numbers = Vec::new();
     let mut tree = Tree::parse(&serde_json::to_string(thing)?)?;
     tree.rewrite_numbers(&mut |number| {

@@ -10,15 +10,10 @@ use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use pilgrimage_api::v1::{
-    Compacted, CompactedFields, CompactedPartition, CompactedPartitionFields, CompactionStatus,
-    CompactionStatusFields,
-};
+use pilgrimage_api::v1::{Compacted, CompactedPartition, CompactionStatus};
 use pilgrimage_cluster::Lane;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{
-    Capability, InvalidSettings, NodeId, Partition, TopicId, TopicName, limits,
-};
+use pilgrimage_core::types::{InvalidSettings, NodeId, Partition, TopicId, TopicName, limits};
 use pilgrimage_node::node::TopicError;
 use pilgrimage_node::node::rpc::{
     Ask, AskError, NotLeader, PartitionKey, Peering, SentMaintainError, ask, ask_at,
@@ -38,7 +33,6 @@ const CONCURRENT_PARTITIONS: usize = 8;
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct CompactPartition {
     key: PartitionKey,
-    /// From cluster level 6.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     force: bool,
 }
@@ -84,7 +78,7 @@ pub struct Compaction {
 }
 
 impl Compaction {
-    #[doc(hidden)]
+    /// Compaction on request, for this node.
     pub fn new(node: &Arc<Node>, replicas: &Arc<Replicas>, tiering: &Arc<Tiering>) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
@@ -98,19 +92,13 @@ impl Compaction {
         self.compact_topic_with(name, false).await
     }
 
-    /// As [`compact_topic`](Self::compact_topic). With `force`, it does not spare the records of uncopied dead letters.
+    /// As [`compact_topic`](Self::compact_topic). With `force`, it does not spare what queues need.
     #[boxed]
     pub async fn compact_topic_with(
         &self,
         name: &TopicName,
         force: bool,
     ) -> Result<Compacted, TopicError> {
-        if force {
-            self.node
-                .require(Capability::TopicOwners, "force")
-                .await
-                .map_err(InvalidSettings::from)?;
-        }
         let topic = self.node.existing_topic(name).await?;
         if !topic.cleanup.compacts() {
             let why = format!(
@@ -125,12 +113,12 @@ impl Compaction {
         let runs = stream::iter(runs.collect::<Vec<_>>()).buffered(CONCURRENT_PARTITIONS);
         let results: Vec<_> = runs.collect().await;
         let partitions = results.into_iter().collect::<Result<Vec<_>, _>>()?;
-        Ok(Compacted::from(CompactedFields {
+        Ok(Compacted {
             saved_bytes: partitions.iter().map(|it| it.saved_bytes).sum(),
             removed_records: partitions.iter().map(|it| it.removed_records).sum(),
             duration_ms: started.elapsed().as_millis() as u64,
             partitions,
-        }))
+        })
     }
 
     async fn compact_partition(
@@ -166,17 +154,14 @@ impl Compaction {
             Err(MaintainError::NotLeader(_) | MaintainError::Closed(_)) => {
                 Err(NotLeader::default())
             }
-            Err(error) => Ok(Err(SentMaintainError::new(
-                error,
-                &self.node.store().catalog(),
-            ))),
-            Ok(after) => Ok(Ok(CompactedPartition::from(CompactedPartitionFields {
+            Err(error) => Ok(Err(SentMaintainError::Typed(error))),
+            Ok(after) => Ok(Ok(CompactedPartition {
                 partition: handle.name().partition.0,
                 saved_bytes: after.saved_bytes.saturating_sub(before.saved_bytes),
                 removed_records: after.removed_records.saturating_sub(before.removed_records),
                 bytes: handle.reader().stats().bytes,
                 compacted_to: after.compacted_to.0,
-            }))),
+            })),
         }
     }
 
@@ -208,13 +193,13 @@ impl Compaction {
         let known: BTreeMap<_, _> = responses.into_iter().flatten().flatten().collect();
         let unknown_partitions = topic.partitions.len().saturating_sub(known.len()) as u32;
         let total = known.into_values().fold(CompactionStats::default(), add);
-        Ok(Some(CompactionStatus::from(CompactionStatusFields {
+        Ok(Some(CompactionStatus {
             saved_bytes: total.saved_bytes,
             removed_records: total.removed_records,
             last_run: total.last_run.map(|at| at.rfc3339()),
             last_run_ms: total.last_run_ms,
             unknown_partitions,
-        })))
+        }))
     }
 
     /// Serves [`DescribeCompaction`].

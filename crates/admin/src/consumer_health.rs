@@ -13,7 +13,7 @@ use pilgrimage_api::v1::ConsumerHealthList;
 use pilgrimage_core::health::{ConsumerHealth, ConsumerKind, ConsumerWaits, Monitor, QueueMetrics};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning;
-use pilgrimage_core::types::{Capability, GroupName};
+use pilgrimage_core::types::GroupName;
 use pilgrimage_node::node::rpc::ask;
 
 /// The interval between samples, and the shortest one while reports are being requested.
@@ -21,7 +21,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Request: the node's health reports. Without [`Capability::ConsumerHealth`], the other nodes count as missing.
+/// Request: the node's health reports.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadHealth {
     kind: Option<ConsumerKind>,
@@ -125,10 +125,6 @@ impl Admin {
         for node in view.nodes() {
             let peer = node.id;
             if node.status.is_live() && peer != self.node.id() {
-                if !self.node.allows(Capability::ConsumerHealth) {
-                    list.missing.push(self.name_of(peer));
-                    continue;
-                }
                 requests.push(async move {
                     (
                         peer,

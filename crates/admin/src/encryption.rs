@@ -8,9 +8,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use pilgrimage_api::v1::{
-    Encryption, EncryptionFields, NodeMasterKeys, NodeMasterKeysFields, PartitionEncryption,
-    PartitionEncryptionFields, RewrappedKeys, RewrappedKeysFields, RotatedKeys, RotatedKeysFields,
-    TopicEncryption, TopicEncryptionFields,
+    Encryption, NodeMasterKeys, PartitionEncryption, RewrappedKeys, RotatedKeys, TopicEncryption,
 };
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{NodeId, TopicId, TopicName};
@@ -44,7 +42,7 @@ pub struct EncryptionKeys {
 }
 
 impl EncryptionKeys {
-    #[doc(hidden)]
+    /// The management of keys, for this node.
     pub fn new(node: &Arc<Node>, tiering: &Arc<Tiering>) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
@@ -57,18 +55,16 @@ impl EncryptionKeys {
     pub async fn encryption(&self) -> Encryption {
         let state = KeyState::of(&*self.node.latest_catalog().await);
         let nodes = self.node.master_keys_of_nodes(false).await;
-        let nodes = nodes.into_iter().map(|(name, ids)| {
-            NodeMasterKeys::from(NodeMasterKeysFields {
-                node: name.to_string(),
-                master_keys: ids.ok(),
-            })
+        let nodes = nodes.into_iter().map(|(name, ids)| NodeMasterKeys {
+            node: name.to_string(),
+            master_keys: ids.ok(),
         });
-        Encryption::from(EncryptionFields {
+        Encryption {
             enabled: state.is_some(),
             master_key: state.as_ref().map(|state| state.master.clone()),
             previous_master_keys: state.map(|state| state.previous).unwrap_or_default(),
             nodes: nodes.collect(),
-        })
+        }
     }
 
     /// The topic's data key, and the offset from which each of its partitions is encrypted.
@@ -96,11 +92,11 @@ impl EncryptionKeys {
         let mut partitions: Vec<_> = responses.into_iter().flatten().flatten().collect();
         partitions.sort_by_key(|found| found.partition);
         partitions.dedup_by_key(|found| found.partition);
-        Ok(TopicEncryption::from(TopicEncryptionFields {
+        Ok(TopicEncryption {
             enabled: true,
             data_key: data_keys::newest_id(&catalog, topic.entry.id),
             partitions,
-        }))
+        })
     }
 
     /// Serves [`DescribeEncryption`].
@@ -121,11 +117,11 @@ impl EncryptionKeys {
                 if from == local_start && start < from {
                     from = pointer.upload.plaintext_end.max(start);
                 }
-                Some(PartitionEncryption::from(PartitionEncryptionFields {
+                Some(PartitionEncryption {
                     partition: handle.name().partition.0,
                     encrypted_from: from.0,
                     has_plaintext: local_start.min(start) < from,
-                }))
+                })
             });
             described.collect::<Vec<_>>()
         });
@@ -148,7 +144,7 @@ impl EncryptionKeys {
             None => node.view().topics().map(|topic| topic.id).collect(),
         };
         let topics = node.add_data_keys(&topics, true).await?;
-        Ok(RotatedKeys::from(RotatedKeysFields { topics }))
+        Ok(RotatedKeys { topics })
     }
 
     /// Replaces the master key: every node reads its key file again, and all data keys are wrapped with the newest key
@@ -163,9 +159,9 @@ impl EncryptionKeys {
                 EncryptionError::new(pilgrimage_core::types::Code::NodeUnreachable, why)
             })?;
         }
-        Ok(RewrappedKeys::from(RewrappedKeysFields {
+        Ok(RewrappedKeys {
             master_key,
             rewrapped,
-        }))
+        })
     }
 }

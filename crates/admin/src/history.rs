@@ -9,10 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Admin;
-use pilgrimage_api::v1::{
-    ClusterHistory, ClusterHistoryFields, LoadPoint, LoadPointFields, NodeHistory,
-    NodeHistoryFields,
-};
+use pilgrimage_api::v1::{ClusterHistory, LoadPoint, NodeHistory};
 use pilgrimage_core::types::NodeId;
 use pilgrimage_messaging::consumers::history::{INTERVAL_MS, MAX_POINTS, PEER_TIMEOUT};
 use pilgrimage_node::node::rpc::ask;
@@ -59,7 +56,7 @@ fn counters(admin: &Admin) -> [f64; 7] {
 
 fn point(at: i64, before: [f64; 7], now: [f64; 7], seconds: f64) -> LoadPoint {
     let rate = |n: usize| ((now[n] - before[n]).max(0.0) / seconds * 1000.0).round() / 1000.0;
-    LoadPoint::from(LoadPointFields {
+    LoadPoint {
         at,
         records_in: rate(0),
         bytes_in: rate(1),
@@ -68,7 +65,7 @@ fn point(at: i64, before: [f64; 7], now: [f64; 7], seconds: f64) -> LoadPoint {
         copied_bytes: rate(4),
         fsyncs: rate(5),
         cpu: rate(6),
-    })
+    }
 }
 
 /// Adds a point at every multiple of the interval, so that the points of all nodes can be summed.
@@ -121,16 +118,16 @@ impl Admin {
         let (mut nodes, mut missing) = (Vec::new(), Vec::new());
         for (node, points) in responses {
             match points {
-                Some(points) => nodes.push(NodeHistory::from(NodeHistoryFields { node, points })),
+                Some(points) => nodes.push(NodeHistory { node, points }),
                 None => missing.push(node),
             }
         }
-        ClusterHistory::from(ClusterHistoryFields {
+        ClusterHistory {
             now: self.node.now().0,
             interval_ms: INTERVAL_MS.unsigned_abs(),
             nodes,
             missing,
-        })
+        }
     }
 }
 

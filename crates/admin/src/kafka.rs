@@ -7,9 +7,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Admin, Finding, NodeDescription, Severity};
+use super::{Admin, Finding, NodeDescription, Severity, health};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, LevelTooLow, NodeId};
+use pilgrimage_core::types::NodeId;
 use pilgrimage_metadata::{Catalog, NodeEntry, NodeStatus, View};
 use pilgrimage_node::node::CatalogError;
 
@@ -32,17 +32,6 @@ impl fmt::Display for KafkaAddress {
             false => write!(f, "{}:{}", self.host, self.port),
         }
     }
-}
-
-/// Why a node's address is not in the catalog.
-#[derive(Debug, thiserror::Error)]
-pub enum AnnounceError {
-    /// The cluster may still roll back.
-    #[error(transparent)]
-    Level(#[from] LevelTooLow),
-    /// The metadata did not take it.
-    #[error("cannot record the node's Kafka address: {0}")]
-    Catalog(#[from] CatalogError),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -138,23 +127,13 @@ impl KafkaBrokers {
         Self { listener, ..self }
     }
 
-    /// Fails unless the cluster's level allows clients on this listener.
-    pub fn check_level(admin: &Admin, name: Option<&str>) -> Result<(), AnnounceError> {
-        let (needed, what) = match name {
-            None => (Capability::Kafka, "the Kafka listener"),
-            Some(_) => (Capability::NamedListeners, "a named Kafka listener"),
-        };
-        Ok(admin.node.store().catalog().require(needed, what)?)
-    }
-
     /// Records the address of `broker`, and gives new nodes their ids. It asks no other node if nothing is to be done.
     #[boxed]
     pub async fn announce(
         admin: &Admin,
         name: Option<&str>,
         address: &KafkaAddress,
-    ) -> Result<(), AnnounceError> {
-        Self::check_level(admin, name)?;
+    ) -> Result<(), CatalogError> {
         let node = &admin.node;
         let writes = |catalog: &Catalog| {
             let (known, view) = (Roster::read(catalog), node.view());
@@ -252,15 +231,16 @@ impl KafkaBrokers {
             .filter(|node| node.leads != 0 && self.address_of(node.entry.id, listener).is_none());
         let which = listener.map_or_else(String::new, |name| format!(" named {name}"));
         let finding = |NodeDescription { name, .. }: &NodeDescription| Finding {
-            severity: Severity::Warning,
-            text: format!(
-                "node {name} has no Kafka listener{which}: Kafka clients cannot use the partitions and groups that it leads"
-            ),
             hint: Some(format!(
                 "start it with --kafka-listen, or drain it: pilgrimage node drain {name}"
             )),
             node: Some(name.clone()),
-            topic: None,
+            ..health::finding(
+                Severity::Warning,
+                format!(
+                    "node {name} has no Kafka listener{which}: Kafka clients cannot use the partitions and groups that it leads"
+                ),
+            )
         };
         unreachable.map(finding).collect()
     }

@@ -1,7 +1,7 @@
 //! The cluster level: showing it, and raising it after a rolling upgrade.
 
 use super::{Admin, ClusterError};
-use pilgrimage_api::v1::{ClusterLevel, ClusterLevelFields, NodeLevels, NodeLevelsFields};
+use pilgrimage_api::v1::{ClusterLevel, NodeLevels};
 use pilgrimage_core::types::Code;
 use pilgrimage_metadata::level::Levels;
 use pilgrimage_node::membership::level;
@@ -24,22 +24,20 @@ impl Admin {
     /// The cluster's level, and the levels that its nodes support.
     pub async fn cluster_level(&self) -> ClusterLevel {
         let nodes = level::of_nodes(&self.node).await.into_iter();
-        let nodes = nodes.map(|(id, levels)| {
-            NodeLevels::from(NodeLevelsFields {
-                node: self.name_of(id),
-                min: levels.map(|levels| levels.min),
-                max: levels.map(|levels| levels.max),
-            })
+        let nodes = nodes.map(|(id, levels)| NodeLevels {
+            node: self.name_of(id),
+            min: levels.map(|levels| levels.min),
+            max: levels.map(|levels| levels.max),
         });
         let mut nodes: Vec<_> = nodes.collect();
         nodes.sort_by(|a, b| a.node.cmp(&b.node));
         let level = self.node.store().catalog().level();
         let is_available = level < Levels::OWN.max && obstacle(&nodes).is_none();
-        ClusterLevel::from(ClusterLevelFields {
+        ClusterLevel {
             level,
             available: is_available.then_some(Levels::OWN.max),
             nodes,
-        })
+        }
     }
 
     /// Raises the cluster to the highest level that this version supports.

@@ -29,7 +29,7 @@ mod topic_counts;
 pub use compaction::Compaction;
 pub use encryption::EncryptionKeys;
 pub use health::{Finding, Severity};
-pub use kafka::{AnnounceError, KafkaAddress, KafkaBrokers};
+pub use kafka::{KafkaAddress, KafkaBrokers};
 pub use kafka_cluster::{KafkaCluster, Quorum};
 pub use load::{Load, Process};
 pub use memory::ShownUsers;
@@ -49,10 +49,10 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use self::autoscaler::readings::Readings;
-use self::health::{Ailing, Classified};
+use self::health::{Ailing, of_kind};
 use self::history::History;
 use self::load::LoadMeter;
-use pilgrimage_api::v1::{FindingDetails, FindingKind};
+use pilgrimage_api::v1::FindingKind;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry;
 use pilgrimage_core::types::{
@@ -290,13 +290,8 @@ impl Admin {
     }
 
     /// The cluster, as this node knows it and as the others say when they are asked now.
-    pub async fn cluster(&self) -> ClusterStatus {
-        self.cluster_report().await.0
-    }
-
-    /// As [`cluster`](Self::cluster), and the same findings with their kinds.
     #[boxed]
-    pub async fn cluster_report(&self) -> (ClusterStatus, Vec<FindingDetails>) {
+    pub async fn cluster(&self) -> ClusterStatus {
         let local = &self.node;
         let view = local.view();
         let raft = local.store().status();
@@ -393,8 +388,6 @@ impl Admin {
             moves: moves.collect(),
             findings: Vec::new(),
         };
-        let of_kind =
-            |kind, found: Vec<Finding>| found.into_iter().map(move |it| Classified::new(kind, it));
         let (holds, delays) = (view.catalog.holds(), self.controller.slow_nodes.delays());
         let slow = health::slow_nodes::findings(&status.nodes, &holds, &delays);
         // First, because they explain why replicas are not in sync.
@@ -434,9 +427,9 @@ impl Admin {
             all.extend(of_kind(kind, found));
         }
         all.extend(health::consumers::findings(consumers.consumers));
-        all.sort_by_key(|it| it.finding.severity);
-        status.findings = all.iter().map(|it| it.finding.clone()).collect();
-        (status, all.into_iter().map(Classified::details).collect())
+        all.sort_by_key(|it| it.severity);
+        status.findings = all;
+        status
     }
 
     /// The partitions of which a node has a copy, by topic and number, and whether there are more.

@@ -8,12 +8,8 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::Admin;
-use pilgrimage_api::v1::{
-    AccountPart, AccountPartFields, ClusterMemory, ClusterMemoryFields, NodeMemory,
-    NodeMemoryFields, PartUserFields,
-};
+use pilgrimage_api::v1::{AccountPart, ClusterMemory, NodeMemory, PartUser};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::Capability;
 use pilgrimage_core::types::memory::Pressure;
 use pilgrimage_messaging::budget::{PartUsage, Unit};
 use pilgrimage_node::node::rpc::ask;
@@ -66,19 +62,19 @@ fn describe(usage: PartUsage, shown: &ShownUsers) -> AccountPart {
     users.sort_by_key(|(_, used)| Reverse(*used));
     let users = users.into_iter().take(LISTED_USERS).map(|(user, used)| {
         let (user, used) = (user.to_string(), used as u64);
-        PartUserFields { user, used }.into()
+        PartUser { user, used }
     });
     let unit = match usage.part.unit {
         Unit::Bytes => "bytes",
         Unit::Count => "count",
     };
-    AccountPart::from(AccountPartFields {
+    AccountPart {
         name: usage.part.name.into(),
         unit: unit.into(),
         size: usage.size as u64,
         used: usage.used as u64,
         users: users.collect(),
-    })
+    }
 }
 
 impl Admin {
@@ -86,31 +82,32 @@ impl Admin {
     #[boxed]
     pub async fn node_memory(&self, shown: &ShownUsers) -> NodeMemory {
         let parts = self.messaging.usage().await.into_iter();
-        NodeMemory::from(NodeMemoryFields {
+        NodeMemory {
             node: name_of(&self.node.view(), self.node.id()),
             limit: self.node.memory().limit(),
             resident: anonymous_memory(),
             under_pressure: self.node.pressure() == Pressure::High,
             parts: parts.map(|part| describe(part, shown)).collect(),
-        })
+        }
     }
 
     /// The accounts of all nodes that respond in time.
     #[boxed]
     pub async fn cluster_memory(&self, shown: &ShownUsers) -> ClusterMemory {
         let (view, ask) = (self.node.view(), &ReadAccount(shown.clone()));
-        let asks_others = self.node.allows(Capability::MemoryAccounts);
         let accounts = view.nodes().map(|node| async move {
             if node.id == self.node.id() {
                 return Some(self.node_memory(shown).await);
             }
-            let asked = (asks_others && node.status.is_live())
+            let asked = node
+                .status
+                .is_live()
                 .then(|| self.node.peering().ask(node.id, ask, &[]))?;
             let response = tokio::time::timeout(REQUEST_TIMEOUT, asked).await;
             Some(response.ok()?.ok()?.0)
         });
         let nodes = join_all(accounts).await.into_iter().flatten().collect();
-        ClusterMemoryFields { nodes }.into()
+        ClusterMemory { nodes }
     }
 
     /// The windows of deduplication that this node has had to shorten, each with its real and its full length.

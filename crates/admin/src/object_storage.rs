@@ -17,9 +17,6 @@ use pilgrimage_node::tier::{
 };
 use pilgrimage_tier::{ObjectStoreError, StoreError};
 
-/// A shorter downtime is taken for an ordinary restart.
-const RESTART_MS: i64 = 5 * 60_000;
-
 /// A broker's object store, and its backups. Made by `Broker::object_storage`.
 #[derive(Clone)]
 pub struct ObjectStorage {
@@ -59,7 +56,7 @@ pub struct PartitionStorage {
 pub struct ObjectStoreStatus {
     /// Its address, as this node has it.
     pub url: String,
-    /// False until all nodes have the store and the cluster is at level 3; `error` says what is missing.
+    /// False until all nodes have the store; `error` says what is missing.
     pub in_use: bool,
     /// Another cluster was restored from it, and this one no longer writes to it.
     pub taken_over: bool,
@@ -89,7 +86,7 @@ impl ObjectStorage {
         self._open = broker;
     }
 
-    #[doc(hidden)]
+    /// The operations on the object store, for this node.
     pub fn new(node: &Arc<Node>, tiering: &Arc<Tiering>, shutdown: &Arc<Shutdown>) -> Self {
         Self {
             node: node.clone(),
@@ -100,21 +97,9 @@ impl ObjectStorage {
     }
 
     /// What to tell the person who has just started this node: which topics lack records after a restore within the
-    /// last week, and what to do if its storage is a volume snapshot, which a node cannot recognise.
+    /// last week.
     pub fn restore_warnings(&self) -> Vec<String> {
-        let clock = self.node.clock();
-        let started = self.node.now().0 - clock.uptime().as_millis() as i64;
-        let last_run = clock.last_run();
-        let last_run = last_run.filter(|at| RESTART_MS < started.saturating_sub(at.0));
-        let snapshot = last_run.map(|at| {
-            format!(
-                "this data was last used at {}. If it is a restored volume snapshot, stop all nodes and create an \
-                 empty file `restored` in each storage directory, or ids are issued twice",
-                at.rfc3339()
-            )
-        });
-        let incomplete = self.restore_finding().map(|it| it.text);
-        incomplete.into_iter().chain(snapshot).collect()
+        Vec::from_iter(self.restore_finding().map(|it| it.text))
     }
 
     pub(crate) fn restore_finding(&self) -> Option<Finding> {
@@ -182,7 +167,6 @@ impl ObjectStorage {
     }
 
     /// As [`restore_point_age`](Self::restore_point_age), but the node's uptime while there is no restore point.
-    #[doc(hidden)]
     pub fn loss_window(&self) -> Option<Duration> {
         self.tiering.options()?;
         Some(
@@ -220,7 +204,7 @@ impl ObjectStorage {
     /// Starts a consistent backup of the whole cluster, with or without a store. Compaction waits until it ends.
     ///
     /// # Errors
-    /// If a partition has no leader, or the cluster is below level 3.
+    /// If a partition has no leader.
     pub async fn backup(&self) -> Result<Backup, ObjectStoreError> {
         self.tiering.backup().await
     }
@@ -236,7 +220,6 @@ impl ObjectStorage {
     }
 
     /// Waits for the final upload of a broker that was asked to stop, and describes its failure.
-    #[doc(hidden)]
     pub async fn await_final_upload(&self) -> Option<String> {
         self.tiering.options()?;
         let mut verdict = self.tiering.final_verdict();

@@ -12,7 +12,7 @@ use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
     BrokerId, Code, NodeId, Offset, Partition, PartitionEpoch, PartitionRecord, TopicId, TopicName,
 };
-use pilgrimage_metadata::{Applied, ApplyError, Command, NodeEntry, NodeStatus};
+use pilgrimage_metadata::{Applied, ApplyError, Command, NodeEntry, NodeStatus, Rejected};
 use pilgrimage_node::node::rpc::ask;
 use pilgrimage_node::node::{Topic, TopicError};
 use pilgrimage_node::partition;
@@ -31,6 +31,26 @@ pub(crate) struct WasWiped {}
 ask!(WasWiped, "/node/was-wiped", Control, bool);
 
 const WAS_WIPED_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a change is decided while its partition keeps changing.
+const DECISIONS: usize = 8;
+
+/// Makes the command for a partition from its record.
+type Decision<'a> = &'a (dyn Fn(TopicId, Partition, &PartitionRecord) -> Command + Sync);
+
+/// Repeats `decide` if the partition has changed since it was read (PROTOCOL M6), because operators name no epoch.
+/// A node that has received that refusal knows the newer state.
+async fn decide_on_latest<T, F>(decide: impl Fn() -> F) -> Result<T, ClusterError>
+where
+    F: Future<Output = Result<T, ClusterError>>,
+{
+    for _ in 1..DECISIONS {
+        match decide().await {
+            Err(ClusterError::Apply(ApplyError::Rejected(Rejected::StalePartition { .. }))) => {}
+            decided => return decided,
+        }
+    }
+    decide().await
+}
 
 impl Admin {
     /// Makes a node give everything away, or keep what it has.
@@ -174,11 +194,14 @@ impl Admin {
     ) -> Result<Arc<PartitionRecord>, ClusterError> {
         let node = self.node_named(node)?;
         if unclean {
-            let (record, end) = self.check_furthest(topic, partition, node).await?;
-            // First, so that nobody passes over what comes in the place of the records that are lost.
-            self.consumers.set_back(topic, partition, end.shared).await;
-            let elected = self.elect_unclean(topic, partition, node, end, record.partition_epoch);
-            return elected.await;
+            let elect = move || async move {
+                let (record, end) = self.check_furthest(topic, partition, node).await?;
+                // First, so that nobody passes over what comes in the place of the records that are lost.
+                self.consumers.set_back(topic, partition, end.shared).await;
+                self.elect_unclean(topic, partition, node, end, record.partition_epoch)
+                    .await
+            };
+            return decide_on_latest(elect).await;
         }
         let elected = self.change_partition(topic, partition, |topic, partition, record| {
             Command::MoveLeader {
@@ -207,16 +230,16 @@ impl Admin {
         end: Extent,
         partition_epoch: PartitionEpoch,
     ) -> Result<Arc<PartitionRecord>, ClusterError> {
-        let elected = self.change_partition(topic, partition, |topic, partition, _| {
-            Command::ElectUnclean {
-                topic,
-                partition,
-                leader,
-                end: (end.last_epoch, end.shared),
-                partition_epoch,
-            }
-        });
-        let elected = elected.await?;
+        let command: Decision<'_> = &|topic, partition, _| Command::ElectUnclean {
+            topic,
+            partition,
+            leader,
+            end: (end.last_epoch, end.shared),
+            partition_epoch,
+        };
+        let elected = self
+            .change_partition_once(topic, partition, command)
+            .await?;
         let node = self.name_of(leader);
         tracing::warn!(%topic, %partition, node, end = %end.end, "unclean election: records that only other replicas have are lost");
         metrics::counter!(pilgrimage_core::telemetry::UNCLEAN_ELECTIONS).increment(1);
@@ -289,7 +312,10 @@ impl Admin {
     /// Changes the metadata as somebody has asked for it.
     pub(super) async fn order(&self, command: Command) -> Result<Applied, ClusterError> {
         let changed = self.node.change(command).await;
-        changed.map_err(|error| self.in_names(error))
+        changed.map_err(|error| match error {
+            ApplyError::Rejected(Rejected::StalePartition { .. }) => error.into(),
+            error => self.in_names(error),
+        })
     }
 
     /// Refuses to give more up than must be: of the copies that can be asked, the one that goes
@@ -357,7 +383,17 @@ impl Admin {
         &self,
         topic: &TopicName,
         partition: Partition,
-        command: impl Fn(TopicId, Partition, &PartitionRecord) -> Command,
+        command: impl Fn(TopicId, Partition, &PartitionRecord) -> Command + Sync,
+    ) -> Result<Arc<PartitionRecord>, ClusterError> {
+        let command: Decision<'_> = &command;
+        decide_on_latest(|| self.change_partition_once(topic, partition, command)).await
+    }
+
+    async fn change_partition_once(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        command: Decision<'_>,
     ) -> Result<Arc<PartitionRecord>, ClusterError> {
         let found = self.topic_to_change(topic).await?;
         let record = |topic: &Topic| topic.place(partition).map(|place| place.record.clone());

@@ -1,6 +1,7 @@
 //! Reports from each node about itself and the partitions that it leads.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -9,8 +10,8 @@ use super::Admin;
 use super::load::Load;
 use super::status::Status;
 use pilgrimage_core::types::{NodeId, Offset};
-use pilgrimage_node::node::kept_free;
 use pilgrimage_node::node::rpc::{PartitionKey, ask};
+use pilgrimage_node::node::{Held, kept_free};
 use pilgrimage_node::partition::ReplicaProgress;
 use pilgrimage_node::replica::DamagedRange;
 
@@ -123,6 +124,11 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const PROGRESS: Duration = Duration::from_millis(500);
 
 impl Admin {
+    /// What unfinished work keeps on this node's disk.
+    pub fn held(&self) -> Arc<Held> {
+        self.node.space().held.load_full()
+    }
+
     /// How this node is.
     pub(crate) async fn report(&self) -> NodeReport {
         let local = &self.node;
@@ -134,6 +140,7 @@ impl Admin {
         }
         let mut problems = status.problems_for_all();
         problems.extend(self.queues.full.problems());
+        problems.extend(self.held().problems());
         problems.extend(self.queues.message_reader.unreadable_delays.problem());
         problems.extend(self.time().problem());
         problems.extend(self.object_problem());

@@ -8,11 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::health::time::{self, Expiring};
 use super::{Admin, ClusterError, Finding};
-use pilgrimage_api::v1::{
-    ClusterTime, ClusterTimeFields, ExpiringTopicFields, RetentionHoldFields,
-};
+use pilgrimage_api::v1::{ClusterTime, ExpiringTopic, RetentionHold};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Clock, Timestamp};
+use pilgrimage_core::types::{Clock, Timestamp};
 use pilgrimage_metadata::ApplyError;
 use pilgrimage_node::controller::Controller;
 use pilgrimage_node::coordinator;
@@ -58,27 +56,26 @@ impl Timekeeping<'_> {
         let hold = self.hold_and_expiring().await.map(|(hold, expiring)| {
             let expiring = expiring.into_iter().map(|(topic, at)| {
                 let (topic, at) = (topic.to_string(), at.rfc3339());
-                ExpiringTopicFields { topic, at }.into()
+                ExpiringTopic { topic, at }
             });
             let cause = match hold.cause {
                 HoldCause::Restore => "restore",
                 HoldCause::Start => "start",
                 HoldCause::Jump => "jump",
             };
-            RetentionHoldFields {
+            RetentionHold {
                 cause: cause.into(),
                 since: hold.since.rfc3339(),
                 ends_at: Timestamp(now.0.saturating_add(hold.left_ms)).rfc3339(),
                 expiring: expiring.collect(),
             }
-            .into()
         });
-        ClusterTime::from(ClusterTimeFields {
+        ClusterTime {
             now: now.rfc3339(),
             agreed: clock.cutoff().is_some(),
             clock_offset_ms: clock.own_error_ms(),
             hold,
-        })
+        }
     }
 
     /// Ends the hold on deletion by age, if there is one. Records that are past their retention are then deleted.
@@ -120,12 +117,11 @@ impl Timekeeping<'_> {
         self.node.clock().shared()?.hold
     }
 
-    /// Below level 4, and of nodes that do not respond, only the replicas on this node count.
+    /// The replicas of nodes that do not respond do not count.
     async fn hold_and_expiring(&self) -> Option<(Hold, Expiring)> {
         let (hold, view) = (self.hold()?, self.node.view());
         let request = ListExpiring(hold);
-        let may_ask = view.catalog.allows(Capability::ExpiringTopics);
-        let live = view.nodes().filter(|node| may_ask && node.status.is_live());
+        let live = view.nodes().filter(|node| node.status.is_live());
         let ids = live.map(|node| node.id);
         let others: Vec<_> = ids.filter(|id| *id != self.node.id()).collect();
         let responses = others.into_iter().map(|id| async move {

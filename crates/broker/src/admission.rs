@@ -10,11 +10,12 @@ use tokio::sync::mpsc;
 use crate::budget::Budgets;
 use crate::gate::{Gate, Need};
 use crate::{
-    AnnounceError, Brokers, Features, HttpFeatures, KafkaAddress, KafkaBrokers, KafkaFeatures,
-    Logins, Passed, SqsFeatures,
+    Brokers, Features, HttpFeatures, KafkaAddress, KafkaBrokers, KafkaFeatures, Logins, Passed,
+    SqsFeatures,
 };
 use pilgrimage_core::auth::AuthError;
 use pilgrimage_core::types::{GroupName, Timestamp};
+use pilgrimage_node::node::CatalogError;
 use pilgrimage_sources::{Hook, SourceError};
 
 /// What a listener has of its node. Its own methods are all that an unknown caller can reach. `F` is what the
@@ -130,13 +131,8 @@ impl Admission<KafkaFeatures> {
         &self,
         name: Option<&str>,
         address: &KafkaAddress,
-    ) -> Result<(), AnnounceError> {
+    ) -> Result<(), CatalogError> {
         KafkaBrokers::announce(&self.own.admin, name, address).await
-    }
-
-    /// Checks that the cluster's level allows a Kafka listener of that name.
-    pub fn check_kafka_level(&self, name: Option<&str>) -> Result<(), AnnounceError> {
-        KafkaBrokers::check_level(&self.own.admin, name)
     }
 }
 

@@ -10,6 +10,7 @@ mod embedded;
 mod features;
 pub mod impact;
 mod lifecycle;
+pub mod losses;
 mod peer_server;
 mod protocol_features;
 pub mod runners;
@@ -21,32 +22,31 @@ pub use brokers::{BrokerError, Brokers, StartOptions};
 pub use embedded::{Consumer, ConsumerError, GroupRecord, Subscription, UserBroker, Worker};
 pub use features::Features;
 pub use pilgrimage_admin::{
-    AnnounceError, Asked, ClusterError, ClusterStatus, Copying, Finding, HeldPartition,
-    KafkaAddress, KafkaBrokers, KafkaCluster, Load, MetadataReport, NodeDescription, NodeReport,
-    ObjectStorage, ObjectStoreStatus, PartitionCounts, PartitionProgress, PartitionStorage,
-    Process, Quorum, Recovered, ReplicaCounts, ReplicaMove, Severity, ShownUsers, Status,
-    Timekeeping, TopicCounts, TopicStorage, autoscaler, restore_backup,
+    Asked, ClusterError, ClusterStatus, Copying, Finding, HeldPartition, KafkaAddress,
+    KafkaBrokers, KafkaCluster, Load, MetadataReport, NodeDescription, NodeReport, ObjectStorage,
+    ObjectStoreStatus, PartitionCounts, PartitionProgress, PartitionStorage, Process, Quorum,
+    Recovered, ReplicaCounts, ReplicaMove, Severity, ShownUsers, Status, Timekeeping, TopicCounts,
+    TopicStorage, autoscaler, restore_backup,
 };
 pub use pilgrimage_core::auth::{AuthError, OidcOptions};
 pub use pilgrimage_core::record::{DELIVER_AFTER, DELIVER_AT};
 pub use pilgrimage_core::tasks::Verdict;
 pub use pilgrimage_core::types::Acks;
-pub use pilgrimage_messaging::coordinators::released;
+pub use pilgrimage_messaging::coordinators::error::Denial;
 pub use pilgrimage_messaging::queues::{FairnessPatch, QueueChange, QueueControls, overdue_after};
-pub use pilgrimage_messaging::short_delays;
 pub use pilgrimage_messaging::topics::Alongside;
 pub use pilgrimage_messaging::{
     AbortTransactionError, Access, AccessError, Acquire, AuditEvent, AuthOptions, Authenticated,
     ByTopic, ClaimedKey, ConsumeError, DEAD_LETTER_HEADERS, DecodedRecord, Decoder, DelayedMessage,
     DelayedPage, Elsewhere, Fate, FetchError, Fetched, FinishedMessages, FinishedOffsets, From,
     GroupDescription, GroupError, KafkaGroupError, KafkaGroups, KafkaTransactionError,
-    KafkaTransactions, KeyWait, Lags, LedPartition, Listed, ListedGroup, ListedQueue, LocalReplica,
-    LocalTopic, LocalTopics, Logins, LookupError, Message, MessageError, MirrorError, MoveStatus,
-    MoveTask, MoveTasks, NextRead, OffsetReset, Once, OrderedAppend, OrderedBatch, Page,
-    PartitionOffset, PartitionStatus, Passed, PassedAnswer, PassedRequest, Place, Placed, Poll,
-    Polled, Portion, Produce, ProduceError, Produced, QueueDescription, QueueMessages,
-    QueuePartition, Receiver, RecordList, RecordRefusal, ResetOffsets, SESSION, Schemas,
-    ScramLogin, Settled, SingleSignOn, Skipped, Source, SqsEntry, SqsStore, Staged,
+    KafkaTransactions, KeyWait, LEADER_SKEW_MS, Lags, LedPartition, Listed, ListedGroup,
+    ListedQueue, LocalReplica, LocalTopic, LocalTopics, Logins, LookupError, Message, MessageError,
+    MirrorError, MoveStatus, MoveTask, MoveTasks, NextRead, OffsetReset, Once, OrderedAppend,
+    OrderedBatch, Page, PartitionOffset, PartitionStatus, Passed, PassedAnswer, PassedRequest,
+    Place, Placed, Poll, Polled, Portion, Produce, ProduceError, Produced, QueueDescription,
+    QueueMessages, QueuePartition, Receiver, RecordList, RecordRefusal, ResetOffsets, SESSION,
+    Schemas, ScramLogin, Settled, SingleSignOn, Skipped, Source, SqsEntry, SqsStore, Staged,
     TopicDescription, TopicSchemaError, Transacted, TransactionRequest, budget, connections, gate,
     kafka_group_id, kafka_group_name,
 };
@@ -69,6 +69,16 @@ pub mod subscriptions {
     pub use pilgrimage_push::{
         AttemptSearch, PutSubscription, SubscriptionError, SubscriptionStatus,
     };
+}
+
+/// What protocols name of dead letters.
+pub mod dead_letters {
+    pub use pilgrimage_messaging::dead_letters::{Portion, RedrivenPortion};
+}
+
+/// What protocols name of the positions of `/consume`.
+pub mod positions {
+    pub use pilgrimage_messaging::{Consumption, Delivery, Receipt};
 }
 
 /// What protocols name of jobs.

@@ -102,10 +102,7 @@ impl Broker {
         }
         let membership = &features.membership;
         let has_time = Box::pin(features.controller.clone().await_time());
-        if let Err(error) = membership
-            .join(is_member, extra.bootstrap_expect, logs, has_time)
-            .await
-        {
+        if let Err(error) = membership.join(is_member, &extra, logs, has_time).await {
             broker.close().await;
             return Err(error);
         }
@@ -150,7 +147,6 @@ impl Broker {
     }
 
     /// Returns the name of the first permanent task that panics.
-    #[doc(hidden)]
     pub async fn panicked(&self) -> &'static str {
         self.node().tasks().panicked().await
     }
@@ -161,7 +157,7 @@ impl Broker {
         self.close_boxed().await;
     }
 
-    #[doc(hidden)]
+    /// The deadline and the steps of its shutdown.
     pub fn shutdown(&self) -> &Shutdown {
         &self.features.shutdown
     }

@@ -15,7 +15,7 @@ use pilgrimage_node::controller::{ExchangeDelays, Heartbeat, HoldOut};
 use pilgrimage_node::membership::level::GetLevels;
 use pilgrimage_node::membership::{Join, Latest};
 use pilgrimage_node::node::rpc::{Ask, Ping, RAFT, on, plain, refuse};
-use pilgrimage_node::node::{CatchUp, Handover, KnowsCatalog, ListMasterKeys, Pause};
+use pilgrimage_node::node::{CatchUp, Handover, ListMasterKeys, Pause};
 use pilgrimage_node::replica::{
     AskExtent, CompactReplica, Compare, CompareRecords, FollowerEnds, GetHorizon, Lacking,
     REPLICATE,
@@ -80,7 +80,6 @@ async fn dispatch(
             .await
         }
         CatchUp::PATH => plain(bytes, |_: CatchUp| node.serve_catch_up()).await,
-        KnowsCatalog::PATH => plain(bytes, |_: KnowsCatalog| async {}).await,
         ListMasterKeys::PATH => plain(bytes, |ask| node.list_master_keys(ask)).await,
         UploadLed::PATH => plain(bytes, |ask| Box::pin(features.tiering.upload_led(ask))).await,
         CheckClaim::PATH => plain(bytes, |ask| features.tiering.check_claim(ask)).await,

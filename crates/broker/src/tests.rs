@@ -8,8 +8,8 @@ mod unmentioned;
 use std::path::Path;
 use std::time::Duration;
 
-use super::released::{GroupError, ProduceError};
 use super::*;
+use super::{GroupError, ProduceError};
 use pilgrimage_core::record::{Batch, Record, StoredRecord};
 use pilgrimage_core::types::{Code, Compression, Offset, Partition, TopicName, TopicPatch};
 

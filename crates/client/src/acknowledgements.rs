@@ -1,17 +1,17 @@
 //! What a worker tells its queue, in a request of its own or with an acquire.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use reqwest::Method;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::queues::path;
-use super::worker::{Handled, span};
+use super::worker::span;
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
-    AcknowledgeRequest, JobCompletion, Message, RefusedResult, Reject, ReleaseWithReason, Snooze,
+    AcknowledgeRequest, Acknowledged, Acquired, JobCompletion, Reject, Release, Renew, Snooze,
 };
+use pilgrimage_core::tasks::worker::Handled;
 use pilgrimage_core::tasks::{Verdict, retry_while_locked};
 use pilgrimage_core::types::{GroupName, limits};
 
@@ -20,58 +20,16 @@ const DELAY_MAX: Duration = Duration::from_millis(limits::QUEUE_DELAY_MS_MAX);
 /// As much of a stack trace as a node keeps.
 pub(super) const STACK_BYTES: usize = 8 * 1024;
 
-/// An `AcknowledgeRequest` with snoozes and results, whose releases can have reasons.
+/// An [`AcknowledgeRequest`] that a worker puts together.
 #[derive(Default, Serialize)]
-pub(super) struct Acknowledgements {
-    /// It has no releases and no renewals.
-    #[serde(flatten)]
-    others: AcknowledgeRequest,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    release: Vec<ReleaseWithReason>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    snooze: Vec<Snooze>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    complete: Vec<JobCompletion>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    renew: Vec<Renewal>,
-}
+pub(super) struct Acknowledgements(AcknowledgeRequest);
 
-/// A `Renew` that can move the delivery's deadline.
-#[derive(Serialize)]
-struct Renewal {
-    token: String,
-    lock: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    timeout: Option<String>,
-}
-
-/// An `Acknowledged` with the causes of lost renewals.
-#[derive(Deserialize)]
-pub(super) struct Receipt {
-    pub(super) acknowledged: usize,
-    pub(super) lost: Vec<String>,
-    #[serde(default)]
-    pub(super) cancelled: Vec<String>,
-    #[serde(default)]
-    pub(super) timed_out: Vec<String>,
-}
-
-/// An `AcquireRequest` with acknowledgements.
+/// An `AcquireRequest` that borrows its acknowledgements, which the worker keeps for a retry.
 #[derive(Serialize)]
 struct Exchange<'a, A> {
     #[serde(flatten)]
     acquire: &'a A,
     acknowledge: &'a Acknowledgements,
-}
-
-#[derive(Deserialize)]
-pub(super) struct Exchanged {
-    pub(super) lost: Vec<String>,
-    #[serde(default)]
-    pub(super) refused: Vec<RefusedResult>,
-    pub(super) messages: Vec<Message>,
-    #[serde(default)]
-    pub(super) last_attempts: HashSet<String>,
 }
 
 impl Acknowledgements {
@@ -89,29 +47,33 @@ impl Acknowledgements {
 
     pub(super) fn add_verdict(&mut self, token: String, handled: Handled) {
         match handled {
-            Ok(Verdict::Accept) => self.others.accept.push(token),
+            Ok(Verdict::Accept) => self.0.accept.push(token),
             Ok(Verdict::Release(pause)) => {
-                let mut release = ReleaseWithReason::from(token);
+                let mut release = Release::from(token);
                 release.delay = pause.map(|pause| span(pause.min(DELAY_MAX)));
-                self.release.push(release);
+                self.0.release.push(release);
             }
             Ok(Verdict::Reject(reason)) => {
                 let reason = shortened(reason);
-                self.others.reject.push(Reject { token, reason });
+                self.0.reject.push(Reject {
+                    token,
+                    reason,
+                    stack: None,
+                });
             }
             Err(error) => self.add_failure(token, error, None),
         }
     }
 
     pub(super) fn add_failure(&mut self, token: String, reason: String, stack: Option<String>) {
-        let mut release = ReleaseWithReason::from(token);
+        let mut release = Release::from(token);
         (release.reason, release.stack) = (Some(shortened(reason)), stack.map(without_middle));
-        self.release.push(release);
+        self.0.release.push(release);
     }
 
     pub(super) fn add_renewal(&mut self, token: String, lock: Duration, timeout: Option<Duration>) {
         let (lock, timeout) = (span(lock), timeout.map(span));
-        self.renew.push(Renewal {
+        self.0.renew.push(Renew {
             token,
             lock,
             timeout,
@@ -121,11 +83,11 @@ impl Acknowledgements {
     pub(super) fn add_snooze(&mut self, token: String, delay: Duration, whole_key: bool) {
         let mut snooze = Snooze::from(token);
         (snooze.delay, snooze.whole_key) = (Some(span(delay.min(DELAY_MAX))), whole_key);
-        self.snooze.push(snooze);
+        self.0.snooze.push(snooze);
     }
 
     pub(super) fn add_result(&mut self, result: JobCompletion) {
-        self.complete.push(result);
+        self.0.complete.push(result);
     }
 
     /// Sends them, and retries for as long as the lock lasts.
@@ -134,7 +96,7 @@ impl Acknowledgements {
         client: &Client,
         queue: &GroupName,
         lock: Duration,
-    ) -> Result<Receipt, ClientError> {
+    ) -> Result<Acknowledged, ClientError> {
         let client = client.within(lock / 3);
         let acknowledge = || client.send_acknowledgements(queue, self);
         retry_while_locked(lock, ClientError::retryable, acknowledge).await
@@ -148,7 +110,7 @@ impl Acknowledgements {
         acquire: &(impl Serialize + Sync),
         wait: Duration,
         lock: Duration,
-    ) -> Result<Exchanged, ClientError> {
+    ) -> Result<Acquired, ClientError> {
         let request = Exchange {
             acquire,
             acknowledge: self,
@@ -165,7 +127,7 @@ impl Acknowledgements {
 }
 
 /// A reason that is out of bounds would be refused, and all the others with it.
-fn shortened(mut reason: String) -> String {
+pub(super) fn shortened(mut reason: String) -> String {
     reason.truncate(reason.floor_char_boundary(limits::QUEUE_REASON_BYTES));
     reason
 }

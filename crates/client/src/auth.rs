@@ -4,9 +4,8 @@ use reqwest::Method;
 
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
-    Acl, AclList, AclRule, ApiKey, ApiKeyList, ApiKeyRotation, Identity, Login, LoginFields,
-    NewApiKey, PasswordChange, PasswordChangeFields, Permissions, Session, User, UserList,
-    UserPatch,
+    Acl, AclList, AclRule, ApiKey, ApiKeyList, ApiKeyRotation, Identity, Login, NewApiKey,
+    PasswordChange, Permissions, Session, User, UserList, UserPatch,
 };
 use pilgrimage_core::types::Secret;
 
@@ -33,10 +32,10 @@ impl Client {
         username: impl Into<String>,
         password: impl Into<Secret>,
     ) -> Result<Session, ClientError> {
-        let login = Login::from(LoginFields {
+        let login = Login {
             username: username.into(),
             password: password.into(),
-        });
+        };
         // An expired token must not stand in the way of getting a new one.
         let anonymous = Self {
             authorization: None,
@@ -81,10 +80,10 @@ impl Client {
         current: impl Into<Secret>,
         new: impl Into<Secret>,
     ) -> Result<(), ClientError> {
-        let change = PasswordChange::from(PasswordChangeFields {
+        let change = PasswordChange {
             current_password: current.into(),
             password: new.into(),
-        });
+        };
         let call = self.request(Method::POST, "/v1/password");
         let call = call.with(|request| request.json(&change));
         call.answer().await.map(drop)

@@ -3,9 +3,7 @@
 use reqwest::Method;
 
 use super::{Client, ClientError};
-use pilgrimage_api::v1::{
-    Autoscaler, AutoscalerHistory, AutoscalerPolicy, TopicAutoscaling, TopicAutoscalingFields,
-};
+use pilgrimage_api::v1::{Autoscaler, AutoscalerHistory, AutoscalerPolicy, TopicAutoscaling};
 use pilgrimage_core::types::TopicName;
 
 impl Client {
@@ -67,11 +65,7 @@ impl Client {
         max_partitions: Option<u32>,
     ) -> Result<(), ClientError> {
         let call = self.request(Method::PUT, &format!("/v1/topics/{topic}/autoscaling"));
-        let call = call.with(|request| {
-            request.json(&TopicAutoscaling::from(TopicAutoscalingFields {
-                max_partitions,
-            }))
-        });
+        let call = call.with(|request| request.json(&TopicAutoscaling { max_partitions }));
         call.repeatable(true).answer().await.map(drop)
     }
 }

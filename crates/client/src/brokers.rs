@@ -6,13 +6,26 @@ use reqwest::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Call, Client, ClientError, error};
-use pilgrimage_api::v1::{BrokerRef, ConsumeMessage, SendMessage, StartBroker};
+use super::{ANSWER_BYTES_MAX, Call, Client, ClientError, collect, error, parse};
+use pilgrimage_api::v1::{
+    BrokerRef, ConsumeMessage, HEADER_RECEIPT, RECEIPT_WANTED, SendMessage, StartBroker,
+};
 
 /// What `/consume` answers in place of a message when there is none.
 pub const NO_MESSAGES: &str = "No messages available";
 /// The longest `shutdown_timeout` of a node.
 const STOP_WAIT: Duration = Duration::from_secs(3_600);
+
+/// Returned by [`Client::receive_message`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReceivedMessage {
+    /// The message, or [`NO_MESSAGES`].
+    pub text: String,
+    /// For [`Client::confirm_message`]. None if there is nothing to confirm: no message was there, or a node before
+    /// 0.9.0 has already moved the position.
+    pub receipt: Option<String>,
+}
 
 impl Client {
     /// Starts another broker in the node's process. Answers the node's words.
@@ -42,13 +55,49 @@ impl Client {
         console("/send", call.under(Some(key)), message).await
     }
 
-    /// The next message by a durable position, or [`NO_MESSAGES`].
+    /// The next message by a durable position, or [`NO_MESSAGES`]. It is delivered at most once, unlike that of
+    /// [`receive_message`](Self::receive_message).
     ///
     /// # Errors
     /// [`ClientError::Console`] when no such broker runs there; any [`ClientError`].
     pub async fn consume_message(&self, from: &ConsumeMessage) -> Result<String, ClientError> {
         let wait = Duration::from_millis(from.timeout_ms.unwrap_or(0));
         self.console("/consume", from, wait).await
+    }
+
+    /// The next message by a durable position, which moves only with [`confirm_message`](Self::confirm_message).
+    ///
+    /// # Errors
+    /// [`ClientError::Console`] when no such broker runs there; any [`ClientError`].
+    pub async fn receive_message(
+        &self,
+        from: &ConsumeMessage,
+    ) -> Result<ReceivedMessage, ClientError> {
+        let wait = Duration::from_millis(from.timeout_ms.unwrap_or(0));
+        let call = self.request(Method::POST, "/consume").waiting(wait);
+        let call = call.with(|request| request.header(HEADER_RECEIPT, RECEIPT_WANTED).json(from));
+        let (what, timeout) = (call.what.clone(), call.timeout);
+        let response = call.send().await;
+        let response = response.map_err(|error| in_words("/consume", error))?;
+        let receipt = response.headers().get(HEADER_RECEIPT);
+        let receipt = receipt.and_then(|it| it.to_str().ok()).map(str::to_owned);
+        let body = collect(response, ANSWER_BYTES_MAX, &what, self.url(), timeout).await?;
+        let text = parse(&what, 200, &body)?;
+        Ok(ReceivedMessage { text, receipt })
+    }
+
+    /// Moves the position past the message that came with `receipt`. A repetition has no effect.
+    ///
+    /// # Errors
+    /// [`ClientError::Console`] when the receipt is not for this topic; any [`ClientError`].
+    pub async fn confirm_message(
+        &self,
+        from: &ConsumeMessage,
+        receipt: &str,
+    ) -> Result<(), ClientError> {
+        let call = self.request(Method::POST, "/consume").repeatable(true);
+        let call = call.with(|request| request.header(HEADER_RECEIPT, receipt));
+        console::<String>("/consume", call, from).await.map(drop)
     }
 
     /// Whether a broker is up and can write.
@@ -76,18 +125,23 @@ async fn console<T: DeserializeOwned>(
     call: Call<'_>,
     body: &impl Serialize,
 ) -> Result<T, ClientError> {
-    match call.with(|request| request.json(body)).json().await {
-        // These routes say why in a JSON string, not in a problem document.
-        Err(ClientError::Unexpected { status, what, body })
+    let response = call.with(|request| request.json(body)).json().await;
+    response.map_err(|error| in_words(route, error))
+}
+
+/// These routes say why in a JSON string, not in a problem document.
+fn in_words(route: &'static str, failure: ClientError) -> ClientError {
+    match failure {
+        ClientError::Unexpected { status, what, body }
             if !error::passes(status) && status != 500 =>
         {
             match serde_json::from_str(&body) {
-                Ok(reason) => Err(ClientError::Console { route, reason }),
-                Err(_) if (400..500).contains(&status) => Err(ClientError::Console {
+                Ok(reason) => ClientError::Console { route, reason },
+                Err(_) if (400..500).contains(&status) => ClientError::Console {
                     route,
                     reason: body,
-                }),
-                Err(_) => Err(ClientError::Unexpected { what, status, body }),
+                },
+                Err(_) => ClientError::Unexpected { what, status, body },
             }
         }
         other => other,

@@ -4,8 +4,8 @@ use reqwest::Method;
 
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
-    Cluster, ClusterDetails, ClusterLevel, ClusterMemory, ClusterNode, ClusterReport, ClusterTime,
-    Elect, HeldPartitionList, NodeList, Reassign, Recover, Recovered, Replace,
+    Cluster, ClusterLevel, ClusterMemory, ClusterNode, ClusterTime, Elect, HeldPartitionList,
+    NodeList, Reassign, Recover, Recovered, Replace,
 };
 use pilgrimage_core::types::{BrokerId, Partition, TopicName};
 
@@ -15,22 +15,6 @@ impl Client {
     /// # Errors
     /// Any [`ClientError`].
     pub async fn cluster(&self) -> Result<Cluster, ClientError> {
-        self.request(Method::GET, "/v1/cluster").json().await
-    }
-
-    /// As [`cluster`](Self::cluster), with the nodes' Kafka addresses.
-    ///
-    /// # Errors
-    /// Any [`ClientError`].
-    pub async fn cluster_details(&self) -> Result<ClusterDetails, ClientError> {
-        self.request(Method::GET, "/v1/cluster").json().await
-    }
-
-    /// As [`cluster_details`](Self::cluster_details), with the kinds of the findings.
-    ///
-    /// # Errors
-    /// Any [`ClientError`].
-    pub async fn cluster_report(&self) -> Result<ClusterReport, ClientError> {
         self.request(Method::GET, "/v1/cluster").json().await
     }
 

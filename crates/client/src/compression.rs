@@ -8,15 +8,11 @@ use reqwest::header::CONTENT_ENCODING;
 
 use super::Client;
 
-/// Every release of the node accepts it, and the batch format needs its library anyway.
+/// The batch format needs its library anyway.
 pub(super) const ENCODING: &str = "zstd";
 const LEVEL: i32 = 1;
 /// Bodies up to this size are sent as they are.
 const SMALL_BYTES: usize = 4096;
-/// Version 0.1.0 refuses a body as soon as it has expanded to more than `SLICE_BYTES` plus `MAX_RATIO` times what
-/// was read of it. That cannot happen if every slice but the last keeps to this ratio.
-const SLICE_BYTES: usize = 1024 * 1024;
-const MAX_RATIO: usize = 100;
 
 impl Client {
     /// Whether to compress writes of more than 4 KiB, which the node then stores compressed, and to ask for
@@ -37,20 +33,13 @@ impl Client {
     }
 }
 
-/// One frame for each slice of the body, or `None` if it is better sent as it is.
+/// The compressed body, or `None` if it is better sent as it is.
 fn compress(body: &[u8]) -> Option<Vec<u8>> {
     if body.len() <= SMALL_BYTES {
         return None;
     }
-    let (mut frames, mut slices) = (Vec::new(), body.chunks(SLICE_BYTES).peekable());
-    while let Some(slice) = slices.next() {
-        let frame = zstd::bulk::compress(slice, LEVEL).ok()?;
-        if slices.peek().is_some() && frame.len() * MAX_RATIO < slice.len() {
-            return None;
-        }
-        frames.extend_from_slice(&frame);
-    }
-    (frames.len() < body.len()).then_some(frames)
+    let frame = zstd::bulk::compress(body, LEVEL).ok()?;
+    (frame.len() < body.len()).then_some(frame)
 }
 
 /// Fails if the body is corrupt, or expands to more than `max` bytes.
@@ -91,14 +80,11 @@ mod tests {
     }
 
     #[test]
-    fn a_body_is_compressed_if_it_is_large_and_every_release_accepts_it() {
-        let zeros = vec![0; SLICE_BYTES];
+    fn a_body_is_compressed_if_it_is_large() {
         for (body, expected) in [
             (text(SMALL_BYTES), false),
             (text(SMALL_BYTES + 1), true),
-            (zeros.clone(), true),
-            ([text(SLICE_BYTES), zeros.clone()].concat(), true),
-            ([zeros, text(SLICE_BYTES)].concat(), false),
+            (vec![0; 2 * 1024 * 1024], true),
         ] {
             let compressed = compress(&body);
             assert_eq!(compressed.is_some(), expected, "{} bytes", body.len());

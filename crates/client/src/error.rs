@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use pilgrimage_api::v1::Problem;
+use pilgrimage_api::v1::{Problem, RegistryError};
 use pilgrimage_core::record::BatchError;
 use pilgrimage_core::types::{Code, Offset, Outcome};
 
-/// Starts the `why` of a [`ClientError::Connect`] that TLS caused. The released enum cannot gain a variant.
-const TLS: &str = "TLS: ";
-
 /// Why a request did not get the answer it asked for.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ClientError {
     /// The address is not one that a node can have.
     #[error("{url:?} is not the address of a node: {why}")]
@@ -25,7 +23,15 @@ pub enum ClientError {
     Connect {
         /// The node.
         url: String,
-        /// What the operating system said, or why TLS failed.
+        /// What the operating system said.
+        why: String,
+    },
+    /// A certificate or the TLS settings prevented the connection; nothing was sent.
+    #[error("connect to {url}: TLS: {why}")]
+    Tls {
+        /// The node.
+        url: String,
+        /// Why TLS failed.
         why: String,
     },
     /// The node did not answer in time.
@@ -51,6 +57,17 @@ pub enum ClientError {
         what: String,
         /// What the node said.
         problem: Box<Problem>,
+    },
+    /// The schema registry refused. Its methods return this as
+    /// [`RegistryClientError::Registry`](crate::RegistryClientError::Registry).
+    #[error("{what}: {error}")]
+    Registry {
+        /// Method and path.
+        what: String,
+        /// The HTTP status.
+        status: u16,
+        /// What the registry said.
+        error: RegistryError,
     },
     /// A console route (`/start`, `/stop`, `/send`, `/consume`, `/status`) refused, in words.
     #[error("{reason}")]
@@ -110,6 +127,7 @@ impl ClientError {
     pub fn status(&self) -> Option<u16> {
         match self {
             Self::Problem { problem, .. } => Some(problem.status),
+            Self::Registry { status, .. } => Some(*status),
             Self::Unexpected { status, .. } if 300 <= *status => Some(*status),
             _ => None,
         }
@@ -117,13 +135,13 @@ impl ClientError {
 
     /// Whether a certificate or the TLS settings prevented the connection.
     pub fn is_tls(&self) -> bool {
-        matches!(self, Self::Connect { why, .. } if why.starts_with(TLS))
+        matches!(self, Self::Tls { .. })
     }
 
     pub(super) fn tls(url: &str, why: &str) -> Self {
-        Self::Connect {
+        Self::Tls {
             url: url.to_owned(),
-            why: format!("{TLS}{why}"),
+            why: why.to_owned(),
         }
     }
 
@@ -133,11 +151,14 @@ impl ClientError {
             Self::Problem { problem, .. } => problem.outcome,
             Self::Address { .. }
             | Self::Connect { .. }
+            | Self::Tls { .. }
             | Self::Console { .. }
             | Self::Encode(_)
+            | Self::Registry { status: 429, .. }
             | Self::Unexpected { status: 429, .. } => Outcome::Refused,
             Self::Timeout { .. }
             | Self::Transport { .. }
+            | Self::Registry { .. }
             | Self::Unexpected { .. }
             | Self::Batch { .. }
             | Self::OutOfOrder { .. }
@@ -150,10 +171,10 @@ impl ClientError {
     pub fn retryable(&self) -> bool {
         match self {
             Self::Problem { problem, .. } => problem.retryable,
-            Self::Connect { .. } => !self.is_tls(),
-            Self::Timeout { .. } | Self::Transport { .. } => true,
-            Self::Unexpected { status, .. } => passes(*status),
+            Self::Connect { .. } | Self::Timeout { .. } | Self::Transport { .. } => true,
+            Self::Registry { status, .. } | Self::Unexpected { status, .. } => passes(*status),
             Self::Address { .. }
+            | Self::Tls { .. }
             | Self::Console { .. }
             | Self::Batch { .. }
             | Self::OutOfOrder { .. }
@@ -165,7 +186,10 @@ impl ClientError {
     /// Whether it says that this node does not answer now, and nothing of what others would say.
     pub(super) fn is_of_node(&self) -> bool {
         match self {
-            Self::Connect { .. } | Self::Timeout { .. } | Self::Transport { .. } => true,
+            Self::Connect { .. }
+            | Self::Tls { .. }
+            | Self::Timeout { .. }
+            | Self::Transport { .. } => true,
             other => other.code() == Some(Code::NotReady),
         }
     }
@@ -189,14 +213,27 @@ impl ClientError {
                 what: format!("reconnect to {url}"),
                 why,
             },
+            Self::Tls { url, why } => Self::Transport {
+                what: format!("reconnect to {url}"),
+                why: format!("TLS: {why}"),
+            },
+            Self::Registry { what, error, .. } => Self::Transport {
+                what,
+                why: error.to_string(),
+            },
             Self::Unexpected { what, body, .. } => Self::Transport { what, why: body },
             other => other,
         }
     }
 
-    /// Whether the node refused, but an earlier try may have had its effect.
-    pub(super) fn follows_doubt(&self) -> bool {
-        self.code().is_some() && self.outcome() == Outcome::Unknown
+    /// Names the needed version if the code is one of these, with which only an older node refuses the request.
+    pub(super) fn naming_version(mut self, codes: &[Code]) -> Self {
+        if let Self::Problem { what, problem } = &mut self
+            && codes.contains(&problem.code)
+        {
+            *what = format!("this client needs nodes of version 0.8.0 or later: {what}");
+        }
+        self
     }
 
     /// The error of a shared request, for one of its calls.
@@ -206,6 +243,7 @@ impl ClientError {
                 url: url.clone(),
                 why: why.clone(),
             },
+            Self::Tls { url, why } => Self::tls(url, why),
             Self::Timeout { what, after } => Self::Timeout {
                 what: what.clone(),
                 after: *after,
@@ -231,7 +269,9 @@ impl ClientError {
     /// Prefers an earlier `rejection` by the same node to a failed connection, which may be that rejection again.
     pub(super) fn explained_by(self, rejection: Option<Self>) -> Self {
         let is_same_node = |other: &Self| match (&self, other) {
-            (Self::Connect { url, .. }, Self::Connect { url: other, .. }) => url == other,
+            (Self::Connect { url, .. } | Self::Tls { url, .. }, Self::Tls { url: other, .. }) => {
+                url == other
+            }
             _ => false,
         };
         rejection.filter(is_same_node).unwrap_or(self)

@@ -21,7 +21,7 @@ pub mod record {
     }
 }
 
-/// Names, positions, settings, limits and error codes.
+/// Names, positions, settings and error codes.
 pub mod types {
     pub use pilgrimage_core::types::{
         Acks, AddressRange, BrokerId, COPIES, CleanupPatch, CleanupPolicy, CleanupSettings, Clock,
@@ -33,34 +33,4 @@ pub mod types {
         TopicSettings, UncleanElection, duration_hint, kafka_group_id, kafka_group_name,
         majority_above_two, parse_size, parse_span,
     };
-
-    /// The wall clock, which tests replace.
-    pub mod clock {
-        pub use pilgrimage_core::types::clock::{Clock, SystemClock};
-    }
-
-    /// The closed list of error codes. Retired codes are never reused.
-    pub mod code {
-        pub use pilgrimage_core::types::code::{Code, Outcome};
-    }
-
-    /// The limits of the product.
-    pub mod limits {
-        pub use pilgrimage_core::types::limits::{
-            ACK_WAIT, ADDRESS_BYTES, ADMIN_BODY_BYTES, BATCH_BYTES, BATCH_RECORDS, BROKER_ID_BYTES,
-            COMPACTION_TIMEOUT, CONNECTIONS, COORDINATOR_WAITING, COPYING_KIB, GROUP_COMMIT_BYTES,
-            GROUP_MEMBERS, GROUP_NAME_BYTES, GROUPS_PARTITIONS, HEADER_BYTES, HEADERS,
-            IDEMPOTENCY_KEY_BYTES, INFLIGHT_PRODUCE_BYTES, JSON_BODY_BYTES, JSON_DEPTH,
-            JSON_RECORDS, KEY_BYTES, KEYS_PER_PARTITION, LOCAL_NODES, NODES, PAGE_DEFAULT,
-            PAGE_MAX, PARTITION_QUEUE_BYTES, PARTITIONS_PER_NODE, PARTITIONS_PER_TOPIC,
-            POSITIONS_PER_NODE, PRODUCERS_PER_PARTITION, QUEUE_ACQUIRE_MAX, QUEUE_DELAY_MS_MAX,
-            QUEUE_DELIVERIES_MAX, QUEUE_DELIVERIES_UNLIMITED, QUEUE_ENDS, QUEUE_ENDS_PER_PARTITION,
-            QUEUE_LOCK_MS_MAX, QUEUE_MESSAGES, QUEUE_REASON_BYTES, QUEUE_RESERVATIONS,
-            QUEUE_TOPICS, READ_BYTES_DEFAULT, READ_BYTES_MAX, READ_RECORDS_DEFAULT,
-            READ_RECORDS_MAX, READ_WAIT_MS_MAX, RECORD_BYTES_DEFAULT, RECORD_BYTES_MAX,
-            REPLICATION_FACTOR, SUBSCRIPTION_TOPICS, TOPIC_NAME_BYTES, TOPICS_PER_NODE,
-            TRANSACTION_BYTES, TRANSACTION_PARTITIONS, UNPACKED_BYTES, UNREAD_ANSWER_BYTES,
-            YOUNG_KEYS_PER_PARTITION, ZSTD_WINDOW_LOG,
-        };
-    }
 }

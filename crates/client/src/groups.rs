@@ -290,10 +290,8 @@ impl Consumer {
     where
         W: Future<Output = Result<(), E>>,
     {
-        let records = self.poll(wait).await?;
-        let count = records.len();
-        let worked = member::process(self, async { work(records).await }).await;
-        worked.map(|()| count).map_err(ConsumerError::Work)
+        let worked = member::page(self, wait, work).await?;
+        worked.map_err(ConsumerError::Work)
     }
 
     /// Keeps the member's session alive between polls. It commits nothing and gives up no partition.
@@ -336,32 +334,8 @@ impl Consumer {
     ///
     /// # Errors
     /// Any [`ClientError`].
-    pub async fn leave(mut self) -> Result<(), ClientError> {
-        let (Some(member), generation) = (self.request.member.take(), self.request.generation)
-        else {
-            return Ok(());
-        };
-        let mut committed = Ok(());
-        if !self.next.is_empty() {
-            let commit = CommitRequest {
-                member: Some(member.clone()),
-                generation,
-                commit: std::mem::take(&mut self.next),
-            };
-            committed = self.client.commit(&self.group, &commit).await;
-        }
-        if self.request.instance.is_some() {
-            return committed;
-        }
-        // Others need not wait for what it has until it is missed, whatever became of the commit.
-        let left = self
-            .client
-            .request(Method::POST, &path(&self.group, "/leave"))
-            .with(|call| call.json(&LeaveRequest { member }))
-            .repeatable(true)
-            .answer()
-            .await;
-        committed.and(left.map(drop))
+    pub async fn leave(self) -> Result<(), ClientError> {
+        member::leave(self).await
     }
 }
 
@@ -369,22 +343,18 @@ impl Consumer {
 impl Member for Consumer {
     type Record = GroupRecord;
     type Position = GroupPosition;
+    type Id = String;
     type Error = ClientError;
 
     async fn send_poll(
         &mut self,
-        commits: bool,
+        commit: Vec<GroupPosition>,
         wait: Duration,
     ) -> Result<Vec<GroupRecord>, ClientError> {
-        self.request.commit = if commits {
-            self.next.clone()
-        } else {
-            Vec::new()
-        };
+        self.request.commit = commit;
         self.request.wait = Some(format!("{}ms", wait.as_millis()));
         if self.request.member.is_none() {
-            let drawn = uuid::Uuid::new_v4().as_u64_pair().0;
-            self.request.member = Some(format!("{drawn:016x}"));
+            self.request.member = Some(format!("{:016x}", rand::random::<u64>()));
             self.request.generation = Some(0);
         }
         // A node that hangs must be given up while the member is still known.
@@ -402,6 +372,33 @@ impl Member for Consumer {
 
     async fn send_heartbeat(&self) -> Result<(), ClientError> {
         self.heartbeat().await
+    }
+
+    async fn send_commit(&self, commit: Vec<GroupPosition>) -> Result<(), ClientError> {
+        let request = CommitRequest {
+            member: self.id(),
+            generation: self.request.generation,
+            commit,
+        };
+        self.client.commit(&self.group, &request).await
+    }
+
+    async fn send_leave(&self, member: String) -> Result<(), ClientError> {
+        self.client
+            .request(Method::POST, &path(&self.group, "/leave"))
+            .with(|call| call.json(&LeaveRequest { member }))
+            .repeatable(true)
+            .answer()
+            .await
+            .map(drop)
+    }
+
+    fn id(&self) -> Option<String> {
+        self.request.member.clone()
+    }
+
+    fn is_static(&self) -> bool {
+        self.request.instance.is_some()
     }
 
     fn code(error: &ClientError) -> Option<Code> {

@@ -9,8 +9,7 @@ impl Client {
     /// Returns what these changes would do to the objects that remain. It changes nothing.
     ///
     /// # Errors
-    /// `forbidden` unless the caller may describe the changed objects; `route_not_found` from version 0.6.0 or earlier;
-    /// any [`ClientError`].
+    /// `forbidden` unless the caller may describe the changed objects; any [`ClientError`].
     pub async fn impact(&self, changes: &PlannedChanges) -> Result<Impact, ClientError> {
         let call = self
             .request(Method::POST, "/v1/dry-run/impact")

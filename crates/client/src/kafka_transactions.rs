@@ -3,9 +3,7 @@
 use reqwest::Method;
 
 use super::{Client, ClientError};
-use pilgrimage_api::v1::{
-    AbortKafkaTransaction, AbortKafkaTransactionFields, KafkaTransactionList,
-};
+use pilgrimage_api::v1::{AbortKafkaTransaction, KafkaTransactionList};
 
 impl Client {
     /// The Kafka transactions that may be holding readers back.
@@ -23,7 +21,7 @@ impl Client {
     /// # Errors
     /// `not_found` if none is open, `conflict` if it is committed; any [`ClientError`].
     pub async fn abort_kafka_transaction(&self, id: &str) -> Result<(), ClientError> {
-        let body = AbortKafkaTransaction::from(AbortKafkaTransactionFields { id: id.into() });
+        let body = AbortKafkaTransaction { id: id.into() };
         let call = self.request(Method::POST, "/v1/kafka/transactions/abort");
         call.with(|request| request.json(&body))
             .answer()

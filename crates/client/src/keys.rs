@@ -32,8 +32,8 @@ pub(super) fn query_value(key: &[u8]) -> String {
 
 impl Client {
     /// The latest committed value of a key in a compacted topic, byte for byte unless the client is
-    /// [decoding](Self::with_decoding). None if the key has no record or was deleted. `partition` is needed only
-    /// for records that were sent to an explicit partition.
+    /// [decoding](Self::with_decoding). None if the key has no record or was deleted. With `partition`, only that
+    /// one is searched.
     ///
     /// # Errors
     /// `topic_not_found`; `invalid_request` if the topic is not compacted; any [`ClientError`].

@@ -1,5 +1,5 @@
 //! Speaks to a node over its public HTTP interface: what the command line, the tests and
-//! other programs use.
+//! other programs use. It needs nodes of version 0.8.0 or later.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), pilgrimage_client::ClientError> {
@@ -59,7 +59,6 @@ mod jobs;
 mod kafka_transactions;
 mod keys;
 mod lane;
-mod level;
 mod messages;
 mod mirrors;
 mod node;
@@ -91,7 +90,7 @@ use reqwest::{Method, RequestBuilder, Response};
 use serde::de::DeserializeOwned;
 
 pub use batch_body::PolledBatches;
-pub use brokers::NO_MESSAGES;
+pub use brokers::{NO_MESSAGES, ReceivedMessage};
 pub use error::ClientError;
 pub use exports::{api, record, types};
 pub use groups::{Consumer, ConsumerError};
@@ -179,11 +178,12 @@ pub struct Client {
     options: Arc<ClientOptions>,
     authorization: Option<HeaderValue>,
     exact_values: bool,
+    preview: Option<Arc<str>>,
+    shows_redriven: bool,
     compresses: bool,
     warn: Option<fn(&str)>,
     coding: topic_schemas::Coding,
     lanes: Arc<lane::Lanes>,
-    level: Arc<level::ClusterLevel>,
 }
 
 impl Client {
@@ -223,7 +223,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`ClientError::Address`] when `url` cannot be a node's address. [`ClientError::Connect`] when an `https://` URL
+    /// [`ClientError::Address`] when `url` cannot be a node's address. [`ClientError::Tls`] when an `https://` URL
     /// is given and the CA or the client certificate is invalid, or there is no CA to trust.
     pub fn secured(
         url: &str,
@@ -274,11 +274,12 @@ impl Client {
             options: Arc::new(options),
             authorization: security.credentials.as_ref().map(security::authorization),
             exact_values: false,
+            preview: None,
+            shows_redriven: false,
             compresses: !is_local,
             warn: None,
             coding: topic_schemas::Coding::default(),
             lanes: Arc::default(),
-            level: Arc::default(),
         })
     }
 
@@ -332,15 +333,20 @@ impl Client {
 
     fn request(&self, method: Method, path: &str) -> Call<'_> {
         let first = self.nodes.urls().first().map_or("", String::as_str);
+        let safe = method == Method::GET;
+        let mut request = self.http.request(method.clone(), format!("{first}{path}"));
+        if let Some(preview) = self.preview.as_deref().filter(|_| !safe) {
+            request = request.query(&[("if_preview", preview)]);
+        }
         Call {
             client: self,
             what: format!("{method} {path}"),
-            safe: method == Method::GET,
+            safe,
             uncertain: false,
             resend_until: tokio::time::Instant::now() + RESEND_TIMEOUT,
             timeout: Some(self.options.timeout),
             attempts: self.options.attempts.max(1),
-            request: self.http.request(method, format!("{first}{path}")),
+            request,
         }
     }
 
@@ -521,9 +527,7 @@ impl Call<'_> {
                 Err(Failed { error, .. }) if !error.worth_repeating(self.safe) => {
                     return Err(error.after(uncertain));
                 }
-                Err(Failed {
-                    error, retry_after, ..
-                }) => {
+                Err(Failed { error, retry_after }) => {
                     uncertain |= error.outcome() == Outcome::Unknown;
                     // Another node may answer at once.
                     passed_over += 1;
@@ -548,8 +552,6 @@ struct Failed {
     error: ClientError,
     /// The pause that the node asked for.
     retry_after: Option<Duration>,
-    /// Of the error's response, if there was one.
-    body: Bytes,
 }
 
 impl From<ClientError> for Failed {
@@ -557,7 +559,6 @@ impl From<ClientError> for Failed {
         Self {
             error,
             retry_after: None,
-            body: Bytes::new(),
         }
     }
 }
@@ -576,7 +577,6 @@ async fn attempt(
     let url = client.url();
     let sent = client.send(request, url).await;
     let response = sent.map_err(|error| ClientError::from_reqwest(&error, what, url, timeout))?;
-    client.level.on_response(response.headers());
     if response.status().is_success() {
         if let Some((warn, value)) = client.warn.zip(response.headers().get(v1::HEADER_WARNING)) {
             warn(&String::from_utf8_lossy(value.as_bytes()));
@@ -590,7 +590,6 @@ async fn attempt(
         .map(Duration::from_secs);
     let status = response.status().as_u16();
     let received = collect(response, PROBLEM_BYTES_MAX, what, url, timeout).await;
-    let body = received.as_ref().cloned().unwrap_or_default();
     let error = match received {
         Ok(body) => match serde_json::from_slice::<v1::Problem>(&body) {
             Ok(problem) => ClientError::Problem {
@@ -604,11 +603,7 @@ async fn attempt(
     if error.is_of_node() {
         client.nodes.pass_over(url);
     }
-    Err(Failed {
-        error,
-        retry_after,
-        body,
-    })
+    Err(Failed { error, retry_after })
 }
 
 /// The whole body, decompressed, if it has at most `max` bytes.

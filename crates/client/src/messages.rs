@@ -7,12 +7,14 @@ use serde::de::DeserializeOwned;
 
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
-    ChosenLetters, ChosenLettersFields, DeadLetterId, DeadLetters, DelayedMessages, Discarded,
-    HEADER_VALUES, KeyBacklogs, RedriveOutcome, RedriveRequest, Redriven,
+    ChosenLetters, DeadLetterId, DeadLetters, DelayedMessages, Discarded, HEADER_UNTIL,
+    HEADER_VALUES, KeyBacklogs, RedriveRequest, Redriven,
 };
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName, limits};
 
-/// The additional time for each dead letter of a request: they are redriven one after another.
+/// The dead letters that a node redrives unless the request says how many.
+const REDRIVEN_DEFAULT: usize = 1_000;
+/// The additional time for each chosen dead letter, because a node may have to redrive them one after another.
 const LETTER_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The single messages and dead letters of one queue or subscription.
@@ -146,17 +148,30 @@ impl Messages {
         call.json().await
     }
 
-    /// Sends the oldest pending dead letters back to their topics, and says whether more remain.
+    /// Sends the oldest pending dead letters back to their topics, and says whether more remain. A large redrive takes
+    /// several requests, and leaves the letters that arrive meanwhile.
     ///
     /// # Errors
     /// `group_not_found`; any [`ClientError`]. A retry is safe.
-    pub async fn redrive_pending(
-        &self,
-        request: &RedriveRequest,
-    ) -> Result<RedriveOutcome, ClientError> {
+    pub async fn redrive_pending(&self, request: &RedriveRequest) -> Result<Redriven, ClientError> {
         let path = format!("{}/redrive", self.path);
-        let call = self.client.request(Method::POST, &path);
-        call.with(|call| call.json(request)).json().await
+        let max = request.max.unwrap_or(REDRIVEN_DEFAULT);
+        let (mut total, mut until) = (0, "now".to_owned());
+        loop {
+            let max = Some(max.saturating_sub(total));
+            let call = self.client.request(Method::POST, &path);
+            let call = call.with(|it| {
+                it.header(HEADER_UNTIL, &until)
+                    .json(&RedriveRequest { max })
+            });
+            let mut done: Redriven = call.json().await?;
+            total += done.redriven;
+            done.redriven = total;
+            match done.until.take() {
+                Some(next) => until = next,
+                None => return Ok(done),
+            }
+        }
     }
 
     /// Sends up to 1,000 chosen dead letters back to their topics, each once.
@@ -184,7 +199,7 @@ impl Messages {
         let path = format!("{}/dead-letters/{action}", self.path);
         let wait = LETTER_TIMEOUT.saturating_mul(letters.len() as u32);
         let letters = letters.to_vec();
-        let body = ChosenLetters::from(ChosenLettersFields { letters });
+        let body = ChosenLetters { letters };
         let call = self.client.request(Method::POST, &path).waiting(wait);
         call.with(|call| call.json(&body)).json().await
     }

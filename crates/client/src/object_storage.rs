@@ -7,7 +7,7 @@ use reqwest::{Method, Response};
 
 use super::{Client, ClientError};
 use pilgrimage_api::v1::archive::{self, BLOCK_BYTES};
-use pilgrimage_api::v1::{HEADER_ESTIMATED_BYTES, ObjectStore, Offloaded, PartitionDetailsList};
+use pilgrimage_api::v1::{HEADER_ESTIMATED_BYTES, ObjectStore, Offloaded};
 use pilgrimage_core::types::TopicName;
 
 /// Longest wait for an offload, which may have a topic's whole history to upload.
@@ -26,18 +26,6 @@ impl Client {
         self.request(Method::GET, "/v1/object-store").json().await
     }
 
-    /// As [`partitions`](Self::partitions), with what each has on disk and in the object store.
-    ///
-    /// # Errors
-    /// `topic_not_found`; any [`ClientError`].
-    pub async fn partition_details(
-        &self,
-        topic: &TopicName,
-    ) -> Result<PartitionDetailsList, ClientError> {
-        let path = format!("/v1/topics/{topic}/partitions");
-        self.request(Method::GET, &path).json().await
-    }
-
     /// Uploads a topic now. When it returns, the records, group offsets and metadata that were committed before the
     /// call can be restored. Waits up to an hour for that.
     ///
@@ -51,7 +39,7 @@ impl Client {
     /// Begins a consistent backup of the cluster. It needs the role `admin`.
     ///
     /// # Errors
-    /// `conflict` until an upgrade is finalized; any [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn backup(&self) -> Result<BackupDownload, ClientError> {
         let call = self.request(Method::GET, "/v1/backup").unbounded();
         let (what, stall) = (call.what.clone(), self.options.stall_timeout + BACKUP_WAIT);

@@ -48,7 +48,6 @@ impl Client {
     ///
     /// It must be the producer's only unfinished batch in its partition. `uncertain` says that an earlier call may
     /// have stored it.
-    #[doc(hidden)]
     pub async fn produce_in_sequence(
         &self,
         topic: &TopicName,

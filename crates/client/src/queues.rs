@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use reqwest::Method;
-use serde::de::DeserializeOwned;
 
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
-    AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, DeadLetters, Queue,
-    QueueConfigPatch, QueueDetails, QueueItems, QueueList, QueuePatch, QueueReport, RedriveRequest,
-    Redriven, ReleaseWithReason, ResetRequest, ResetResult,
+    AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, DeadLetters, Queue, QueueList,
+    QueuePatch, QueueReport, RedriveRequest, Redriven, Release, ResetRequest, ResetResult,
 };
 use pilgrimage_core::types::GroupName;
 
@@ -32,12 +30,12 @@ impl Client {
         self.send_acquire(queue, request, wait).await
     }
 
-    pub(super) async fn send_acquire<T: DeserializeOwned>(
+    pub(super) async fn send_acquire(
         &self,
         queue: &GroupName,
         request: &(impl serde::Serialize + Sync),
         wait: Duration,
-    ) -> Result<T, ClientError> {
+    ) -> Result<Acquired, ClientError> {
         self.request(Method::POST, &path(queue, "/acquire"))
             .with(|call| self.with_value_options(call).json(request))
             .waiting(wait)
@@ -57,11 +55,11 @@ impl Client {
         self.send_acknowledgements(queue, request).await
     }
 
-    pub(super) async fn send_acknowledgements<T: DeserializeOwned>(
+    pub(super) async fn send_acknowledgements(
         &self,
         queue: &GroupName,
         request: &(impl serde::Serialize + Sync),
-    ) -> Result<T, ClientError> {
+    ) -> Result<Acknowledged, ClientError> {
         self.request(Method::POST, &path(queue, "/acknowledge"))
             .with(|call| call.json(request))
             .repeatable(true)
@@ -84,33 +82,24 @@ impl Client {
             .await
     }
 
-    /// As [`put_queue`](Self::put_queue), with all settings.
+    /// As [`put_queue`](Self::put_queue), and gives up the unfinished messages of the topics that it removes.
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub async fn put_queue_config(
+    pub async fn force_put_queue(
         &self,
         queue: &GroupName,
-        patch: &QueueConfigPatch,
-    ) -> Result<QueueDetails, ClientError> {
-        self.request(Method::PUT, &path(queue, ""))
-            .with(|call| call.json(patch))
-            .json()
-            .await
-    }
-
-    /// As [`queue`](Self::queue), with all fields.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
-    pub async fn queue_details(&self, queue: &GroupName) -> Result<QueueDetails, ClientError> {
-        self.request(Method::GET, &path(queue, "")).json().await
+        patch: &QueuePatch,
+    ) -> Result<Queue, ClientError> {
+        let call = self.request(Method::PUT, &path(queue, ""));
+        let call = call.with(|request| request.query(&[("force", true)]).json(patch));
+        call.json().await
     }
 
     /// What holds a queue back, its workers, and the age of its oldest due message.
     ///
     /// # Errors
-    /// `group_not_found`; 404 from version 0.7.0 or earlier; `conflict` below cluster level 9; any [`ClientError`].
+    /// `group_not_found`; any [`ClientError`].
     /// It fails while a partition's leader does not respond, and does not wait for a retry.
     pub async fn queue_report(&self, queue: &GroupName) -> Result<QueueReport, ClientError> {
         let call = self.request(Method::GET, &path(queue, "/report"));
@@ -121,7 +110,7 @@ impl Client {
     ///
     /// # Errors
     /// `group_not_found`; any [`ClientError`].
-    pub async fn pause_queue(&self, queue: &GroupName) -> Result<QueueDetails, ClientError> {
+    pub async fn pause_queue(&self, queue: &GroupName) -> Result<Queue, ClientError> {
         let call = self.request(Method::POST, &path(queue, "/pause"));
         call.repeatable(true).json().await
     }
@@ -130,7 +119,7 @@ impl Client {
     ///
     /// # Errors
     /// `group_not_found`; any [`ClientError`].
-    pub async fn resume_queue(&self, queue: &GroupName) -> Result<QueueDetails, ClientError> {
+    pub async fn resume_queue(&self, queue: &GroupName) -> Result<Queue, ClientError> {
         let call = self.request(Method::POST, &path(queue, "/resume"));
         call.repeatable(true).json().await
     }
@@ -142,7 +131,7 @@ impl Client {
     pub async fn release(
         &self,
         queue: &GroupName,
-        messages: &[ReleaseWithReason],
+        messages: &[Release],
     ) -> Result<Acknowledged, ClientError> {
         let request = serde_json::json!({"release": messages});
         self.send_acknowledgements(queue, &request).await
@@ -153,22 +142,9 @@ impl Client {
     /// # Errors
     /// Any [`ClientError`].
     pub async fn queues(&self) -> Result<QueueList, ClientError> {
-        let all = self.queue_items().await?;
-        Ok(QueueList {
-            queues: all.queues.into_iter().map(|it| it.summary).collect(),
-            next_page_token: None,
-            missing: all.missing,
-        })
-    }
-
-    /// As [`queues`](Self::queues), and says which ones are paused.
-    ///
-    /// # Errors
-    /// Any [`ClientError`].
-    pub async fn queue_items(&self) -> Result<QueueItems, ClientError> {
-        let mut all: QueueItems = self.page("/v1/queues", None).await?;
+        let mut all: QueueList = self.page("/v1/queues", None).await?;
         while let Some(token) = all.next_page_token {
-            let page: QueueItems = self.page("/v1/queues", Some(token)).await?;
+            let page: QueueList = self.page("/v1/queues", Some(token)).await?;
             all.queues.extend(page.queues);
             all.missing = all.missing.or(page.missing);
             all.next_page_token = page.next_page_token;
@@ -214,10 +190,8 @@ impl Client {
         queue: &GroupName,
         request: &RedriveRequest,
     ) -> Result<Redriven, ClientError> {
-        self.request(Method::POST, &path(queue, "/redrive"))
-            .with(|call| call.json(request))
-            .json()
-            .await
+        let messages = self.queue_messages(queue);
+        messages.redrive_pending(request).await
     }
 
     /// The newest dead letters of a queue, at most `limit` and 16 MiB of them, the oldest first.

@@ -17,8 +17,8 @@ use pilgrimage_core::types::{Offset, Partition, ReadReplica, Timestamp, TopicNam
 /// Most bytes of plain, percent-encoded positions in a URL. nginx allows a request line of 8 KiB by default.
 const PLAIN_POSITIONS_BYTES: usize = 6 * 1024;
 
-/// The query parameters with positions. The short form is used only where it is needed, because older
-/// nodes cannot read it.
+/// The query parameters with positions. The short form is used only where it is needed, because people
+/// cannot read it.
 fn positions(from: &Start, min_offset: Option<&Next>) -> Vec<(&'static str, String)> {
     let mut query = vec![("from", from.to_string())];
     query.extend(min_offset.map(|seen| ("min_offset", seen.to_string())));
@@ -137,6 +137,13 @@ impl Client {
         self
     }
 
+    /// A client whose pages also have the copies that a redrive has appended for one queue or subscription.
+    #[must_use]
+    pub fn with_redriven(mut self) -> Self {
+        self.shows_redriven = true;
+        self
+    }
+
     pub(super) fn with_value_options(&self, request: RequestBuilder) -> RequestBuilder {
         let request = self.coding.on_read(request);
         match self.exact_values {
@@ -201,6 +208,10 @@ impl Client {
                 .with(|request| {
                     read.apply(self.with_value_options(request), &read.from, json)
                         .header(ACCEPT, "application/json")
+                })
+                .with(|request| match self.shows_redriven {
+                    true => request.query(&[("redriven", true)]),
+                    false => request,
                 })
                 .waiting(read.wait)
         };

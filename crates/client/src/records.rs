@@ -10,11 +10,11 @@ use tokio_util::io::ReaderStream;
 use super::lane::Destination;
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
-    BATCHES, DeadLetterAck, HEADER_PREFIX, NDJSON, Problem, ProduceRequest, Produced,
+    BATCHES, HEADER_PREFIX, HEADER_QUEUE, NDJSON, Problem, ProduceRequest, Produced,
     ProducedBatches, Published, StreamAck,
 };
 use pilgrimage_core::record::Batch;
-use pilgrimage_core::types::{Acks, Offset, Partition, Timestamp, TopicName};
+use pilgrimage_core::types::{Acks, GroupName, Offset, Partition, Timestamp, TopicName};
 
 /// How to produce.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -119,7 +119,7 @@ impl Client {
             && options.expected_offset.is_none()
             && options.idempotency == Idempotency::Own;
         if !is_plain {
-            return Box::pin(self.publish_alone(topic, publish, options)).await;
+            return Box::pin(self.publish_alone(topic, None, publish, options)).await;
         }
         let lane = self.lane(Destination {
             topic: topic.clone(),
@@ -132,6 +132,7 @@ impl Client {
     pub(super) async fn publish_alone(
         &self,
         topic: &TopicName,
+        queue: Option<&GroupName>,
         publish: &Publish,
         options: &ProduceOptions,
     ) -> Result<Published, ClientError> {
@@ -145,6 +146,10 @@ impl Client {
             .with(|request| {
                 let request = options.apply(self, request);
                 let mut request = self.with_records(request, publish.value.clone());
+                // It has the node check the record as a job of this queue.
+                if let Some(queue) = queue {
+                    request = request.header(HEADER_QUEUE, queue.as_str());
+                }
                 if let Some(key) = &publish.key {
                     request = request.query(&[("key", key)]);
                 }
@@ -275,19 +280,19 @@ impl Client {
         dead_letter: &TopicName,
         lines: impl AsyncRead + Send + 'static,
         options: &ProduceOptions,
-    ) -> Result<DeadLetterAck, ClientError> {
+    ) -> Result<StreamAck, ClientError> {
         let chunks = ReaderStream::with_capacity(lines, 64 * 1024).map_err(ClientError::from);
         self.stream_lines(topic, Some(dead_letter), chunks, options)
             .await
     }
 
-    async fn stream_lines<T: serde::de::DeserializeOwned>(
+    async fn stream_lines(
         &self,
         topic: &TopicName,
         dead_letter: Option<&TopicName>,
         chunks: impl Stream<Item = Result<Bytes, ClientError>> + Send + 'static,
         options: &ProduceOptions,
-    ) -> Result<T, ClientError> {
+    ) -> Result<StreamAck, ClientError> {
         let key = match &options.idempotency {
             Idempotency::Key(key) => Some(key.clone()),
             // The stream is gone once it is sent: only the program itself could send it again.

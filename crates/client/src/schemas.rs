@@ -44,12 +44,10 @@ impl RegistryClientError {
 
 impl From<ClientError> for RegistryClientError {
     fn from(error: ClientError) -> Self {
-        if let ClientError::Unexpected { body, .. } = &error
-            && let Ok(error) = serde_json::from_str(body)
-        {
-            return Self::Registry(error);
+        match error {
+            ClientError::Registry { error, .. } => Self::Registry(error),
+            other => Self::Client(other),
         }
-        Self::Client(error)
     }
 }
 
@@ -63,10 +61,12 @@ pub(super) fn error_of(what: &str, status: u16, body: &[u8]) -> ClientError {
     let code = match error.error_code {
         401 | 403 => Code::Forbidden,
         503 => Code::NotReady,
-        // The released `ClientError` cannot gain a variant, so the JSON passes through the retry loop whole.
         _ => {
-            let body = json!(error).to_string();
-            return ClientError::Unexpected { what, status, body };
+            return ClientError::Registry {
+                what,
+                status,
+                error,
+            };
         }
     };
     let mut problem = Box::new(Problem::new(code, error.message));
@@ -104,6 +104,11 @@ fn setting(name: &str, subject: Option<&str>) -> Result<String> {
         Some(subject) => format!("/{name}/{}", segment(subject)?),
         None => format!("/{name}"),
     })
+}
+
+/// As [`setting`], and a subject without one of its own gives the registry's.
+fn inherited_setting(name: &str, subject: Option<&str>) -> Result<String> {
+    Ok(setting(name, subject)? + subject.map_or("", |_| "?defaultToGlobal=true"))
 }
 
 impl Call<'_> {
@@ -281,7 +286,7 @@ impl Client {
     /// # Errors
     /// Any [`RegistryClientError`].
     pub async fn registry_config(&self, subject: Option<&str>) -> Result<RegistryConfig> {
-        let path = setting("config", subject)? + "?defaultToGlobal=true";
+        let path = inherited_setting("config", subject)?;
         Ok(self.request(Method::GET, &path).json().await?)
     }
 
@@ -317,7 +322,7 @@ impl Client {
     /// # Errors
     /// Any [`RegistryClientError`].
     pub async fn registry_mode(&self, subject: Option<&str>) -> Result<RegistryMode> {
-        let path = setting("mode", subject)? + "?defaultToGlobal=true";
+        let path = inherited_setting("mode", subject)?;
         Ok(self
             .request(Method::GET, &path)
             .json::<ModeSetting>()

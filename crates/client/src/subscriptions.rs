@@ -8,8 +8,8 @@ use reqwest::header::IF_NONE_MATCH;
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
     AttemptQuery, DeadLetters, DeliveryAttempt, DeliveryAttempts, RedriveRequest, Redriven,
-    ReplayRequest, ReplayRequestFields, RotateSecretRequest, Subscription, SubscriptionList,
-    SubscriptionPatch, SubscriptionState,
+    ReplayRequest, RotateSecretRequest, Subscription, SubscriptionList, SubscriptionPatch,
+    SubscriptionState,
 };
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName};
 
@@ -40,7 +40,8 @@ impl Client {
     /// Changes the settings that `patch` has, or creates the subscription if it is missing.
     ///
     /// # Errors
-    /// Status 400 for an invalid setting or a forbidden address; any [`ClientError`].
+    /// Status 400 for an invalid setting or a forbidden address; `conflict` if it drops a condition of the filter, or a
+    /// topic with undelivered records; any [`ClientError`].
     pub async fn put_subscription(
         &self,
         name: &GroupName,
@@ -48,6 +49,20 @@ impl Client {
     ) -> Result<Subscription, ClientError> {
         let call = self.request(Method::PUT, &path(name, ""));
         call.with(|request| request.json(patch)).secret_json().await
+    }
+
+    /// As [`put_subscription`](Self::put_subscription), even if that drops conditions of the filter or undelivered records.
+    ///
+    /// # Errors
+    /// Status 400 for an invalid setting or a forbidden address; any [`ClientError`].
+    pub async fn force_put_subscription(
+        &self,
+        name: &GroupName,
+        patch: &SubscriptionPatch,
+    ) -> Result<Subscription, ClientError> {
+        let call = self.request(Method::PUT, &path(name, ""));
+        let call = call.with(|request| request.query(&[("force", true)]).json(patch));
+        call.secret_json().await
     }
 
     /// All subscriptions, by name, without their recent attempts.
@@ -180,7 +195,7 @@ impl Client {
         since: &str,
     ) -> Result<Subscription, ClientError> {
         let since = since.to_owned();
-        let body = ReplayRequest::from(ReplayRequestFields { since });
+        let body = ReplayRequest { since };
         let call = self.request(Method::POST, &path(name, "/replay"));
         call.with(|call| call.json(&body)).json().await
     }
@@ -217,7 +232,7 @@ impl Client {
         name: &GroupName,
         request: &RedriveRequest,
     ) -> Result<Redriven, ClientError> {
-        let call = self.request(Method::POST, &path(name, "/redrive"));
-        call.with(|call| call.json(request)).json().await
+        let messages = self.subscription_messages(name);
+        messages.redrive_pending(request).await
     }
 }

@@ -3,8 +3,8 @@
 use reqwest::Method;
 
 use super::{Client, ClientError};
-use pilgrimage_api::v1::{PartitionList, Topic, TopicDetails, TopicList, TopicSummary, Trimmed};
-use pilgrimage_core::types::{Offset, Partition, TopicConfigPatch, TopicName, TopicPatch, limits};
+use pilgrimage_api::v1::{PartitionList, Topic, TopicList, TopicSummary, Trimmed};
+use pilgrimage_core::types::{Offset, Partition, TopicName, TopicPatch, limits};
 
 /// What a creation did.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,22 +53,6 @@ impl Client {
         })
     }
 
-    /// As [`create_topic`](Self::create_topic), with any settings. The first value says whether the topic is new.
-    ///
-    /// # Errors
-    /// `topic_exists` when one of that name has other settings; any [`ClientError`].
-    pub async fn create_topic_with(
-        &self,
-        topic: &TopicName,
-        patch: &TopicConfigPatch,
-    ) -> Result<(bool, TopicDetails), ClientError> {
-        let call = self.request(Method::PUT, &path(topic));
-        let call = call.with(|request| request.json(patch));
-        let what = call.what.clone();
-        let (status, body) = call.answer().await?;
-        Ok((status == 201, super::parse(&what, status, &body)?))
-    }
-
     /// A topic and its effective settings.
     ///
     /// # Errors
@@ -98,7 +82,7 @@ impl Client {
             .await
     }
 
-    /// All topics whose names begin with `prefix`, page by page. At most [`limits::TOPICS_PER_NODE`].
+    /// All topics whose names begin with `prefix`, page by page, up to the most that a node can have.
     ///
     /// # Errors
     /// Any [`ClientError`].
@@ -120,7 +104,7 @@ impl Client {
         Ok(all)
     }
 
-    /// Changes what `patch` names.
+    /// Changes what `patch` names. All settings change, or none.
     ///
     /// # Errors
     /// `topic_not_found`, `invalid_settings`; any [`ClientError`].
@@ -135,30 +119,16 @@ impl Client {
             .await
     }
 
-    /// As [`alter_topic`](Self::alter_topic), with any settings. All of them change, or none.
+    /// As [`alter_topic`](Self::alter_topic), and adds partitions even if the topic has a backlog with
+    /// `key_ordered` or `latest_per_key`, or is a FIFO queue.
     ///
     /// # Errors
-    /// `topic_not_found`, `invalid_settings`; any [`ClientError`].
-    pub async fn alter_topic_with(
-        &self,
-        topic: &TopicName,
-        patch: &TopicConfigPatch,
-    ) -> Result<TopicDetails, ClientError> {
-        let call = self.request(Method::PATCH, &path(topic));
-        let call = call.with(|request| request.json(patch));
-        call.json().await
-    }
-
-    /// As [`alter_topic_with`](Self::alter_topic_with), and adds partitions even if the topic has pending reminders or
-    /// is a FIFO queue. `patch` may change nothing else.
-    ///
-    /// # Errors
-    /// As [`alter_topic_with`](Self::alter_topic_with).
+    /// As [`alter_topic`](Self::alter_topic).
     pub async fn force_alter_topic(
         &self,
         topic: &TopicName,
-        patch: &TopicConfigPatch,
-    ) -> Result<TopicDetails, ClientError> {
+        patch: &TopicPatch,
+    ) -> Result<Topic, ClientError> {
         let call = self.request(Method::PATCH, &path(topic));
         let call = call.with(|request| request.query(&[("force", true)]).json(patch));
         call.json().await

@@ -17,7 +17,7 @@ pub struct TraceOptions {
     pub partition: Option<Partition>,
     /// Only the records below this offset of `partition`.
     pub before: Option<Offset>,
-    /// Only count the subscriptions whose filter or event types exclude a record. Version 0.5.0 lists them anyway.
+    /// Only count the subscriptions whose filter or event types exclude a record.
     pub fold: bool,
 }
 
@@ -26,7 +26,7 @@ impl Client {
     /// describe.
     ///
     /// # Errors
-    /// `topic_not_found`; `conflict` until an upgrade is finalized; any [`ClientError`].
+    /// `topic_not_found`; any [`ClientError`].
     pub async fn trace(
         &self,
         topic: &TopicName,
@@ -71,23 +71,12 @@ impl Client {
     }
 
     async fn fetch_trace(&self, path: &str, options: TraceOptions) -> Result<Trace, ClientError> {
-        if options.fold {
-            let folded = format!("{path}&fold=true");
-            match self.request_trace(&folded, options).await {
-                // An older node refuses the parameter.
-                Err(error) if error.status() == Some(400) => {}
-                result => return result,
-            }
-        }
-        self.request_trace(path, options).await
-    }
-
-    async fn request_trace(&self, path: &str, options: TraceOptions) -> Result<Trace, ClientError> {
         let call = self.request(Method::GET, path).with(|mut call| {
             if self.exact_values {
                 call = call.header(HEADER_VALUES, "exact");
             }
             call.query(&[("limit", options.limit)])
+                .query(&[("fold", options.fold.then_some(true))])
                 .query(&[("partition", options.partition.map(|it| it.0))])
                 .query(&[("before", options.before.map(|it| it.0))])
         });

@@ -9,18 +9,14 @@ use futures_util::FutureExt;
 use super::acknowledgements::Acknowledgements;
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{AcquireRequest, Message};
-use pilgrimage_core::tasks::{Panics, Verdict, under_lock};
+use pilgrimage_core::tasks::worker::{self, Pipeline, QueueWorker, Verdicts};
+use pilgrimage_core::tasks::{Verdict, under_lock};
 use pilgrimage_core::types::GroupName;
 
 /// The longest wait of an acquire with verdicts, and the shortest lock whose verdicts it takes. They leave time to send
 /// the verdicts to another node if this one hangs.
 const EXCHANGE_WAIT_MAX: Duration = Duration::from_secs(2);
 pub(super) const EXCHANGE_LOCK_MIN: Duration = Duration::from_secs(10);
-/// How long verdicts are sent separately after such an acquire has failed. Older nodes refuse all of them.
-pub(super) const EXCHANGE_BACKOFF: Duration = Duration::from_secs(60);
-
-/// The verdict of a handler, or the text of its error.
-pub(super) type Handled = Result<Verdict, String>;
 
 /// Takes messages of a queue. What it has when it dies comes again, to whoever asks.
 #[derive(Debug)]
@@ -29,11 +25,7 @@ pub struct Worker {
     queue: GroupName,
     request: AcquireRequest,
     is_pipelined: bool,
-    /// The verdicts that go with the next acquire, and the shortest lock of their messages.
-    unsent: Vec<(String, Option<Handled>)>,
-    lock: Duration,
-    lost: usize,
-    exchanges_from: Instant,
+    pipeline: Pipeline<String>,
 }
 
 impl Client {
@@ -44,10 +36,7 @@ impl Client {
             queue,
             request: AcquireRequest::default(),
             is_pipelined: false,
-            unsent: Vec::new(),
-            lock: Duration::ZERO,
-            lost: 0,
-            exchanges_from: Instant::now(),
+            pipeline: Pipeline::default(),
         }
     }
 }
@@ -69,7 +58,7 @@ impl Worker {
 
     /// How many of the messages that a [`pipelined`](Self::pipelined) worker has counted had lost their locks.
     pub fn lost(&self) -> usize {
-        self.lost
+        self.pipeline.lost
     }
 
     /// Sends the verdicts that a [`pipelined`](Self::pipelined) worker has left. Call it before you drop the worker,
@@ -78,13 +67,7 @@ impl Worker {
     /// # Errors
     /// See [`ClientError`]. What could not be acknowledged comes again.
     pub async fn flush(&mut self) -> Result<(), ClientError> {
-        if self.unsent.is_empty() {
-            return Ok(());
-        }
-        let finished = self.acknowledge(self.unsent.clone(), self.lock).await;
-        let sent = std::mem::take(&mut self.unsent).len();
-        self.lost += sent - finished?;
-        Ok(())
+        worker::flush(self).await
     }
 
     /// Waits up to `wait` for messages, at most `at_once`, and has `work` done for all of them at the
@@ -126,32 +109,7 @@ impl Worker {
         W: Future<Output = Result<Verdict, E>>,
         E: Display,
     {
-        let mut panics = Panics::default();
-        let work = |message| panics.catch(&work, message);
-        let Some((messages, lock)) = self.take(at_once, wait).await? else {
-            return Ok(0);
-        };
-        let messages = messages.into_iter();
-        let messages = messages.map(|message| (message.token.clone(), message));
-        let acknowledge = |told| self.acknowledge(told, lock);
-        let working = under_lock(
-            messages.collect(),
-            lock,
-            self.keeps_last(lock),
-            work,
-            acknowledge,
-        );
-        let worked = working.await;
-        let finished = worked.map(|(finished, unsent)| {
-            (self.unsent, self.lock) = (unsent, lock);
-            finished
-        });
-        if let Some(panic) = panics.first() {
-            // No further call may come to send these verdicts.
-            let _ = self.flush().await;
-            std::panic::resume_unwind(panic);
-        }
-        finished
+        worker::try_each(self, at_once, wait, work).await
     }
 
     /// As [`each`](Self::each), with `work` that is given all messages at once, in their order, and whose
@@ -168,7 +126,8 @@ impl Worker {
     where
         W: Future<Output = Verdict>,
     {
-        let Some((messages, lock)) = self.take(at_once, wait).await? else {
+        let messages = self.acquire(at_once.max(1), wait).await?;
+        let Some(lock) = messages.iter().map(Self::lock).min() else {
             return Ok(0);
         };
         let tokens = messages.iter().map(|message| message.token.clone());
@@ -176,59 +135,64 @@ impl Worker {
         let acknowledge = |told| self.acknowledge(for_each_token(told), lock);
         let working = under_lock(all, lock, self.keeps_last(lock), |work| work, acknowledge);
         let (finished, unsent) = working.await?;
-        (self.unsent, self.lock) = (for_each_token(unsent), lock);
+        (self.pipeline.unsent, self.pipeline.lock) = (for_each_token(unsent), lock);
         // A page has one verdict, so all its messages are unsent or none.
-        Ok(finished.max(self.unsent.len()))
+        Ok(finished.max(self.pipeline.unsent.len()))
     }
 
-    fn keeps_last(&self, lock: Duration) -> bool {
-        self.is_pipelined && EXCHANGE_LOCK_MIN <= lock && self.exchanges_from <= Instant::now()
+    /// Sends the unsent verdicts with an acquire, or without one if that fails.
+    async fn exchange(&mut self, wait: Duration) -> Result<Vec<Message>, ClientError> {
+        self.request.wait = Some(span(wait));
+        let verdicts = Acknowledgements::new(self.pipeline.unsent.clone(), self.pipeline.lock);
+        let exchanging = verdicts.send_with(
+            &self.client,
+            &self.queue,
+            &self.request,
+            wait,
+            self.pipeline.lock,
+        );
+        let Ok(exchanged) = exchanging.await else {
+            return self.flush().await.map(|()| Vec::new());
+        };
+        self.pipeline.unsent.clear();
+        self.pipeline.lost += exchanged.lost.len();
+        Ok(exchanged.messages)
     }
+}
 
-    /// Messages, and the shortest lock on any of them; none if there are none.
-    async fn take(
+#[doc(hidden)]
+impl QueueWorker for Worker {
+    type Message = Message;
+    type Token = String;
+    type Error = ClientError;
+
+    async fn acquire(
         &mut self,
-        at_once: usize,
+        max: usize,
         mut wait: Duration,
-    ) -> Result<Option<(Vec<Message>, Duration)>, ClientError> {
-        self.request.max = Some(at_once.max(1));
+    ) -> Result<Vec<Message>, ClientError> {
+        self.request.max = Some(max);
         let mut messages = Vec::new();
-        if !self.unsent.is_empty() {
-            let (began, lost) = (Instant::now(), self.lost);
+        if !self.pipeline.unsent.is_empty() {
+            let (began, lost) = (Instant::now(), self.pipeline.lost);
             messages = self.exchange(wait.min(EXCHANGE_WAIT_MAX)).await?;
-            wait = match self.lost == lost {
+            wait = match self.pipeline.lost == lost {
                 true => wait.saturating_sub(began.elapsed()),
                 false => Duration::ZERO,
             };
         }
         // Also without a wait, because this returns the error of an acquire that has failed after its verdicts.
         if messages.is_empty() {
-            self.request.wait = Some(format!("{}ms", wait.as_millis()));
+            self.request.wait = Some(span(wait));
             let acquired = self.client.acquire(&self.queue, &self.request, wait);
             messages = acquired.await?.messages;
         }
-        let lock = messages.iter().map(|message| message.lock_ms).min();
-        Ok(lock.map(|lock| (messages, Duration::from_millis(lock))))
-    }
-
-    /// Sends the unsent verdicts with an acquire, or without one if that fails.
-    async fn exchange(&mut self, wait: Duration) -> Result<Vec<Message>, ClientError> {
-        self.request.wait = Some(format!("{}ms", wait.as_millis()));
-        let verdicts = Acknowledgements::new(self.unsent.clone(), self.lock);
-        let exchanging =
-            verdicts.send_with(&self.client, &self.queue, &self.request, wait, self.lock);
-        let Ok(exchanged) = exchanging.await else {
-            self.exchanges_from = Instant::now() + EXCHANGE_BACKOFF;
-            return self.flush().await.map(|()| Vec::new());
-        };
-        self.unsent.clear();
-        self.lost += exchanged.lost.len();
-        Ok(exchanged.messages)
+        Ok(messages)
     }
 
     async fn acknowledge(
         &self,
-        told: Vec<(String, Option<Handled>)>,
+        told: Verdicts<String>,
         lock: Duration,
     ) -> Result<usize, ClientError> {
         let mut ended = Vec::new();
@@ -242,9 +206,25 @@ impl Worker {
         ended.retain(|token| !told.lost.contains(token));
         Ok(ended.len())
     }
+
+    fn token(message: &Message) -> String {
+        message.token.clone()
+    }
+
+    fn lock(message: &Message) -> Duration {
+        Duration::from_millis(message.lock_ms)
+    }
+
+    fn keeps_last(&self, lock: Duration) -> bool {
+        self.is_pipelined && EXCHANGE_LOCK_MIN <= lock
+    }
+
+    fn pipeline(&mut self) -> &mut Pipeline<String> {
+        &mut self.pipeline
+    }
 }
 
-fn for_each_token(pages: Vec<(Vec<String>, Option<Handled>)>) -> Vec<(String, Option<Handled>)> {
+fn for_each_token(pages: Verdicts<Vec<String>>) -> Verdicts<String> {
     let each = pages.into_iter().flat_map(|(tokens, verdict)| {
         let tokens = tokens.into_iter();
         tokens.map(move |token| (token, verdict.clone()))
@@ -264,7 +244,7 @@ mod tests {
     use pilgrimage_core::types::Code;
 
     #[tokio::test]
-    async fn a_pipelined_worker_counts_lost_locks_and_falls_back_on_an_older_node() {
+    async fn a_pipelined_worker_counts_lost_locks_and_acknowledges_separately_after_a_refusal() {
         let message = r#"{"token":"t","attempt":1,"lock_ms":30000,"topic":"q","partition":0,"offset":0,"timestamp":1}"#;
         let acquired = |more: &str| json("200 OK", &format!(r#"{{{more}"messages":[{message}]}}"#));
         let acknowledged = || json("200 OK", r#"{"acknowledged":1,"lost":[]}"#);
@@ -286,6 +266,7 @@ mod tests {
                 .await;
             assert_eq!((done.unwrap(), worker.lost()), (1, lost));
         }
+        worker.flush().await.unwrap();
         let lines = routes
             .iter()
             .map(|it| format!("POST /v1/queues/q/{it} HTTP/1.1"));

@@ -144,7 +144,6 @@ impl Peers {
     }
 
     /// Sets the buffers of the connections that are opened from now on. Only the first call counts.
-    #[doc(hidden)]
     pub fn set_buffers(&self, buffers: Buffers) {
         let _ = self.dialer.buffers.set(buffers);
     }

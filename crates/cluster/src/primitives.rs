@@ -1,16 +1,13 @@
-//! The primitives that the Noise protocol calls: X25519, SHA-256 and AES-256-GCM.
+//! The primitives that the Noise protocol calls. All are snow's, except for AES-256-GCM.
 //!
-//! All records that are replicated pass through the last one, twice. It is ring's, in assembler:
-//! the portable one takes several times as long, and without optimisation hundreds of times.
+//! Every replicated record passes through that cipher twice. snow's adapter of ring copies each frame in one piece,
+//! which is slow on some processors: see [`pilgrimage_core::copy`].
 
-use aes_gcm::aead::Generate;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, Tag, UnboundKey};
-use sha2::{Digest, Sha256};
 use snow::Error;
 use snow::params::{CipherChoice, DHChoice, HashChoice};
-use snow::resolvers::CryptoResolver;
+use snow::resolvers::{CryptoResolver, DefaultResolver, RingResolver};
 use snow::types::{Cipher, Dh, Hash, Random};
-use x25519_dalek::{PublicKey, StaticSecret};
 
 use pilgrimage_core::copy::copy;
 
@@ -22,141 +19,21 @@ pub(super) struct Primitives;
 
 impl CryptoResolver for Primitives {
     fn resolve_rng(&self) -> Option<Box<dyn Random>> {
-        Some(Box::new(SystemRandom))
+        RingResolver.resolve_rng()
     }
 
     fn resolve_dh(&self, choice: &DHChoice) -> Option<Box<dyn Dh>> {
-        match choice {
-            DHChoice::Curve25519 => Some(Box::new(X25519::default())),
-            _ => None,
-        }
+        DefaultResolver.resolve_dh(choice)
     }
 
     fn resolve_hash(&self, choice: &HashChoice) -> Option<Box<dyn Hash>> {
-        match choice {
-            HashChoice::SHA256 => Some(Box::new(Sha::default())),
-            _ => None,
-        }
+        RingResolver.resolve_hash(choice)
     }
 
     fn resolve_cipher(&self, choice: &CipherChoice) -> Option<Box<dyn Cipher>> {
         match choice {
             CipherChoice::AESGCM => Some(Box::new(Gcm::default())),
             _ => None,
-        }
-    }
-}
-
-struct SystemRandom;
-
-impl Random for SystemRandom {
-    fn try_fill_bytes(&mut self, dest: &mut [u8]) -> Result<(), Error> {
-        for piece in dest.chunks_mut(32) {
-            let random = <[u8; 32]>::try_generate().map_err(|_| Error::Rng)?;
-            piece.copy_from_slice(random.get(..piece.len()).ok_or(Error::Rng)?);
-        }
-        Ok(())
-    }
-}
-
-struct X25519 {
-    private: StaticSecret,
-    public: [u8; 32],
-}
-
-impl Default for X25519 {
-    fn default() -> Self {
-        Self {
-            private: StaticSecret::from([0; 32]),
-            public: [0; 32],
-        }
-    }
-}
-
-impl X25519 {
-    fn take(&mut self, private: [u8; 32]) {
-        self.private = StaticSecret::from(private);
-        self.public = PublicKey::from(&self.private).to_bytes();
-    }
-}
-
-impl Dh for X25519 {
-    fn name(&self) -> &'static str {
-        "25519"
-    }
-
-    fn pub_len(&self) -> usize {
-        32
-    }
-
-    fn priv_len(&self) -> usize {
-        32
-    }
-
-    fn set(&mut self, privkey: &[u8]) {
-        let mut private = [0; 32];
-        for (to, from) in private.iter_mut().zip(privkey) {
-            *to = *from;
-        }
-        self.take(private);
-    }
-
-    fn generate(&mut self, rng: &mut dyn Random) -> Result<(), Error> {
-        let mut private = [0; 32];
-        rng.try_fill_bytes(&mut private)?;
-        self.take(private);
-        Ok(())
-    }
-
-    fn pubkey(&self) -> &[u8] {
-        &self.public
-    }
-
-    fn privkey(&self) -> &[u8] {
-        self.private.as_bytes()
-    }
-
-    fn dh(&self, pubkey: &[u8], out: &mut [u8]) -> Result<(), Error> {
-        let public = pubkey.first_chunk::<32>().ok_or(Error::Dh)?;
-        let shared = self.private.diffie_hellman(&PublicKey::from(*public));
-        // An all-zero result means a public key that was chosen so that anybody knows the result.
-        if !shared.was_contributory() {
-            return Err(Error::Dh);
-        }
-        let out = out.first_chunk_mut::<32>().ok_or(Error::Dh)?;
-        *out = shared.to_bytes();
-        Ok(())
-    }
-}
-
-#[derive(Default)]
-struct Sha(Sha256);
-
-impl Hash for Sha {
-    fn name(&self) -> &'static str {
-        "SHA256"
-    }
-
-    fn block_len(&self) -> usize {
-        64
-    }
-
-    fn hash_len(&self) -> usize {
-        32
-    }
-
-    fn reset(&mut self) {
-        self.0 = Sha256::new();
-    }
-
-    fn input(&mut self, data: &[u8]) {
-        self.0.update(data);
-    }
-
-    fn result(&mut self, out: &mut [u8]) {
-        let hash = std::mem::take(&mut self.0).finalize();
-        for (to, from) in out.iter_mut().zip(hash.iter()) {
-            *to = *from;
         }
     }
 }
@@ -314,14 +191,5 @@ mod tests {
             let got = to.read_message(&message[..sent], &mut payload).unwrap();
             assert_eq!(payload[..got], bytes(text));
         }
-    }
-
-    #[test]
-    fn a_public_key_that_makes_the_result_known_is_refused() {
-        let mut dh = X25519::default();
-        dh.generate(&mut SystemRandom).unwrap();
-        let mut out = [0; 32];
-        assert_eq!(dh.dh(&[0; 32], &mut out), Err(Error::Dh));
-        assert_eq!(out, [0; 32]);
     }
 }

@@ -8,6 +8,7 @@ pub mod bulk;
 mod injection;
 pub mod member;
 mod work;
+pub mod worker;
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -97,7 +98,6 @@ impl Tasks {
 
     /// As [`spawn`](Self::spawn), for work that only one request or stream depends on. Its panic is not reported by
     /// [`panicked`](Self::panicked), so that no client's input can stop a node this way.
-    #[doc(hidden)]
     pub fn spawn_for_request<F>(&self, name: &'static str, task: F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -106,20 +106,17 @@ impl Tasks {
     }
 
     /// Returns the name of the first task that panics. Nothing does that task's work any more, so the owner must stop.
-    #[doc(hidden)]
     pub async fn panicked(&self) -> &'static str {
         self.panic.happened.cancelled().await;
         self.first_panic().unwrap_or_default()
     }
 
     /// What [`panicked`](Self::panicked) would return now.
-    #[doc(hidden)]
     pub fn first_panic(&self) -> Option<&'static str> {
         self.panic.task.get().copied()
     }
 
     /// Reports a panic in work that the task `name` gave to another thread, and cannot continue without.
-    #[doc(hidden)]
     pub fn report_panic(&self, name: &'static str) {
         self.panic.report(name);
     }

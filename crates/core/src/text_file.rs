@@ -1,8 +1,11 @@
-//! Small text files that an operator writes, such as passwords, settings and PEM.
+//! Text files as people save them: records, passwords, settings and PEM.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
+
+use encoding_rs::{DecoderResult, UTF_8};
+use zeroize::Zeroizing;
 
 /// Largest file; room for a bundle of all public CAs.
 const MAX_BYTES: u64 = 4 * 1024 * 1024;
@@ -27,23 +30,77 @@ pub fn read(path: &Path) -> io::Result<String> {
     decode(read_raw(path)?)
 }
 
-/// A file's text without its byte order mark. It is UTF-8, or UTF-16 as PowerShell writes it.
-pub fn decode(mut bytes: Vec<u8>) -> io::Result<String> {
-    let utf16 = |text: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = text.as_chunks::<2>();
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        match String::from_utf16(&units) {
-            Ok(text) if rest.is_empty() => Ok(text),
-            _ => Err(invalid("the file is not valid UTF-16")),
+/// The text of a whole file, as a [`Decoder`] reads it.
+pub fn decode(bytes: Vec<u8>) -> io::Result<String> {
+    // The file may be a secret.
+    Decoder::default().decode(&Zeroizing::new(bytes), true)
+}
+
+/// Decodes a stream of UTF-8, or of UTF-16 with a byte order mark, and drops the marks.
+pub struct Decoder {
+    inner: encoding_rs::Decoder,
+    line_feeds: usize,
+    follows_line_feed: bool,
+}
+
+impl Default for Decoder {
+    fn default() -> Self {
+        Self {
+            inner: UTF_8.new_decoder(),
+            line_feeds: 0,
+            follows_line_feed: false,
         }
-    };
-    match bytes.as_slice() {
-        [0xff, 0xfe, text @ ..] => return utf16(text, u16::from_le_bytes),
-        [0xfe, 0xff, text @ ..] => return utf16(text, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, ..] => drop(bytes.drain(..3)),
-        _ => {}
     }
-    String::from_utf8(bytes).map_err(|_| invalid("the file is not UTF-8 text"))
+}
+
+impl Decoder {
+    /// The characters that are complete with this chunk. After the last one, a new stream starts.
+    ///
+    /// # Errors
+    /// If the bytes are not text. The error names the line.
+    pub fn decode(&mut self, chunk: &[u8], is_last: bool) -> io::Result<String> {
+        let inner = &mut self.inner;
+        let room = inner.max_utf8_buffer_length_without_replacement(chunk.len());
+        let mut text = String::with_capacity(room.ok_or(io::ErrorKind::OutOfMemory)?);
+        let (result, _) = inner.decode_to_string_without_replacement(chunk, &mut text, is_last);
+        let nul = text.find('\0');
+        self.line_feeds += text[..nul.unwrap_or(text.len())].matches('\n').count();
+        if nul.is_some() || result != DecoderResult::InputEmpty {
+            let why = match nul {
+                Some(_) => "has a NUL byte, as UTF-16 without a byte order mark does".to_owned(),
+                None => format!("is not {}", inner.encoding().name()),
+            };
+            let line = self.line_feeds + 1;
+            *self = Self::default();
+            return Err(invalid(&format!(
+                "line {line}: the text {why}; save it as UTF-8"
+            )));
+        }
+        // Files that were concatenated have a mark at the start of each.
+        if text.contains('\u{feff}') {
+            let start = text.strip_prefix('\u{feff}');
+            let start = start.filter(|_| self.follows_line_feed).unwrap_or(&text);
+            text = start.replace("\n\u{feff}", "\n");
+        }
+        if is_last {
+            *self = Self::default();
+        } else if !text.is_empty() {
+            self.follows_line_feed = text.ends_with('\n');
+        }
+        Ok(text)
+    }
+}
+
+/// A secret without what a file adds to it: a byte order mark, the line end and blank lines. Spaces on its
+/// own line are part of it.
+pub fn trim_secret(text: &str) -> &str {
+    let text = text.trim_start_matches('\u{feff}');
+    let end = text.trim_ascii_end().len();
+    let text = &text[..text[end..]
+        .find(['\r', '\n'])
+        .map_or(text.len(), |at| end + at)];
+    let start = text.len() - text.trim_ascii_start().len();
+    &text[text[..start].rfind(['\r', '\n']).map_or(0, |at| at + 1)..]
 }
 
 /// The bytes that add `text` to a file with these contents, in the file's encoding.
@@ -97,8 +154,30 @@ mod tests {
             assert_eq!(decode(saved(mark, "Köln\r\n")).unwrap(), "Köln\r\n");
         }
         assert_eq!(saved(b"\xff\xfe", "ö"), b"\xff\xfe\xf6\0");
-        for bytes in [&b"K\xf6ln"[..], b"\xff\xfea"] {
-            assert!(decode(bytes.into()).is_err());
+    }
+
+    #[test]
+    fn a_stream_may_be_cut_anywhere_and_join_several_files() {
+        for (mark, step) in MARKS.iter().flat_map(|it| [(it, 1), (it, 3), (it, 99)]) {
+            let (mut decoder, bytes) = (Decoder::default(), saved(mark, "a\n\u{feff}Ł🦀\n"));
+            let chunks = bytes.chunks(step);
+            let text = String::from_iter(chunks.map(|it| decoder.decode(it, false).unwrap()));
+            assert_eq!(text, "a\nŁ🦀\n");
+            assert_eq!(decoder.decode(&[], true).unwrap(), "");
+        }
+    }
+
+    #[test]
+    fn what_is_not_text_is_refused_with_its_line() {
+        for (bytes, expected) in [
+            (&b"a\nK\xf6ln\n"[..], "line 2: the text is not UTF-8"),
+            (b"\xff\xfe\n\0\0\xdc", "line 2: the text is not UTF-16LE"),
+            (b"\xff\xfea", "line 1: the text is not UTF-16LE"),
+            (b"a\nb\0\n\0", "line 2: the text has a NUL"),
+            (b"\xff\xfe\0\0a\0\0\0", "line 1: the text has a NUL"),
+        ] {
+            let error = decode(bytes.into()).unwrap_err().to_string();
+            assert!(error.starts_with(expected), "{error}");
         }
     }
 

@@ -150,6 +150,10 @@ fn may_have_passed(date: &HeaderValue, now: Timestamp) -> bool {
 #[derive(Clone)]
 pub(crate) struct Unmet(pub(crate) ApiError);
 
+/// On a response: its resource only holds work so far, and a request may still create it.
+#[derive(Clone)]
+pub(crate) struct YetToBeCreated;
+
 /// The paths that a request with `If-None-Match: *` is creating, so that only one of several succeeds.
 #[derive(Clone, Default)]
 pub(crate) struct Creations(Arc<Mutex<HashSet<String>>>);
@@ -203,7 +207,11 @@ pub(crate) async fn serve<F: Future<Output = Response<Body>>>(
             }
         }
         let found = dispatch(lookup(&parts, path)).await;
+        let is_creation = has_star(&members(&conditions, &IF_NONE_MATCH));
         target = match found.status() {
+            _ if is_creation && found.extensions().get::<YetToBeCreated>().is_some() => {
+                Target::Absent
+            }
             status if status.is_success() => {
                 Target::Present(found.headers().get(header::ETAG).cloned())
             }

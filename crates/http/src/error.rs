@@ -7,12 +7,10 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
 use axum::response::IntoResponse;
-use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::auth::gate::AuditDetail;
 use super::produce::ndjson::LineRange;
-use pilgrimage_api::v1::{PROBLEM, Problem, RefusalCause};
+use pilgrimage_api::v1::{PROBLEM, Problem, RefusalCause, StoredPosition};
 use pilgrimage_broker::budget::Exhausted;
 use pilgrimage_broker::jobs::JobError;
 use pilgrimage_broker::schedules::ScheduleError;
@@ -20,61 +18,22 @@ use pilgrimage_broker::sources::SourceError;
 use pilgrimage_broker::subscriptions::SubscriptionError;
 use pilgrimage_broker::{
     AccessError, AuthError, ClusterError, FetchError, GroupError, MessageError, ObjectStoreError,
-    Placed, ProduceError, TopicError, released,
+    Placed, ProduceError, TopicError,
 };
 use pilgrimage_core::types::{Code, InvalidName, Offset, Outcome, TopicName};
 
 /// A problem document on its way to the client, and the seconds of its `Retry-After` if they are known.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct ApiError(Box<Problem>, Option<NonZeroU32>, Box<ProblemMembers>);
+pub(crate) struct ApiError(Box<Problem>, Option<NonZeroU32>, Diagnosis);
 
-/// Further members of a problem document. The released type `Problem` cannot gain fields.
-#[derive(Debug, Clone, Default, Serialize, ToSchema)]
-pub(super) struct ProblemMembers {
-    /// With `forbidden`: `credentials` if the request has no valid ones, or `rights` if its caller lacks a permission.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    missing: Option<&'static str>,
-    /// The record of the request that was refused, counted from 0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    record: Option<usize>,
-    /// If only some partitions have stored the records of a JSON write of up to 1,000, the records that are stored.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false, inline)]
-    stored: Vec<StoredRecord>,
-    /// In an NDJSON stream of which only some partitions have stored their records: the lines beyond `acknowledged`
-    /// that are stored, as pairs of a first and a last line, counted from 1.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false, value_type = Vec<Vec<u64>>)]
-    stored_lines: Vec<LineRange>,
-    /// In an NDJSON stream: the lines beyond `acknowledged` that may be stored, in the same form. Lines that neither
-    /// list has are not stored.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false, value_type = Vec<Vec<u64>>)]
-    unknown_lines: Vec<LineRange>,
-    /// In an NDJSON stream with `dead_letter`: the number of lines that are stored in that topic.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    dead_lettered: Option<u64>,
-    /// In a transaction: the topic in whose list `record` counts.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    topic: Option<String>,
-    /// The refused field of the body. Only a dry run reports it.
-    #[serde(skip)]
+/// What only a dry run reports of a refusal.
+#[derive(Debug, Clone, Default)]
+struct Diagnosis {
+    /// The refused field of the body.
     field: Option<String>,
-    /// The cause, if the code does not imply it. Only a dry run reports it.
-    #[serde(skip)]
+    /// The cause, if the code does not imply it.
     cause: Option<RefusalCause>,
-}
-
-/// A record of a write that has failed for others.
-#[derive(Debug, Clone, Serialize, ToSchema)]
-struct StoredRecord {
-    /// The record of the request, counted from 0.
-    record: usize,
-    partition: u32,
-    offset: u64,
-    timestamp: i64,
 }
 
 /// A longer write is not told which of its records are stored, so that problems stay small.
@@ -87,8 +46,8 @@ impl ApiError {
             .iter()
             .enumerate()
             .filter(|_| places.len() <= MAX_STORED_RECORDS);
-        self.2.stored.extend(listed.filter_map(|(record, place)| {
-            place.map(|it| StoredRecord {
+        self.0.stored.extend(listed.filter_map(|(record, place)| {
+            place.map(|it| StoredPosition {
                 record,
                 partition: it.partition.0,
                 offset: it.offset.0,
@@ -99,15 +58,9 @@ impl ApiError {
     }
 
     pub(super) fn new(code: Code, detail: impl Into<String>) -> Self {
-        let members = ProblemMembers {
-            missing: (code == Code::Forbidden).then_some("rights"),
-            ..ProblemMembers::default()
-        };
-        Self(
-            Box::new(Problem::new(code, detail)),
-            None,
-            Box::new(members),
-        )
+        let mut problem = Box::new(Problem::new(code, detail));
+        problem.missing = (code == Code::Forbidden).then(|| "rights".into());
+        Self(problem, None, Diagnosis::default())
     }
 
     /// A parameter, header or field is not of its form.
@@ -126,21 +79,13 @@ impl ApiError {
 
     /// The problem document.
     pub(super) fn to_json(&self) -> Vec<u8> {
-        #[derive(Serialize)]
-        struct Document<'a> {
-            #[serde(flatten)]
-            problem: &'a Problem,
-            #[serde(flatten)]
-            members: &'a ProblemMembers,
-        }
-        let (problem, members) = (&*self.0, &*self.2);
         // A problem is made of texts and numbers: it can always be written as JSON.
-        serde_json::to_vec(&Document { problem, members }).unwrap_or_default()
+        serde_json::to_vec(&self.0).unwrap_or_default()
     }
 
     /// Names the refused record of the request, if `index` is known.
     pub(super) fn with_record(mut self, index: Option<usize>) -> Self {
-        self.2.record = index.or(self.2.record);
+        self.0.record = index.or(self.0.record);
         self
     }
 
@@ -164,11 +109,17 @@ impl ApiError {
     }
 
     pub(super) fn with_topic(mut self, topic: &TopicName) -> Self {
-        self.2.topic = Some(topic.to_string());
+        self.0.topic = Some(topic.to_string());
         self.in_topic(topic.as_str())
     }
 
-    /// Names the topic in a suggested command. The released errors of records do not know it.
+    /// Adds what the caller can do about it.
+    pub(super) fn with_advice(mut self, advice: &str) -> Self {
+        self.0.detail = format!("{}; {advice}", self.0.detail);
+        self
+    }
+
+    /// Names the topic in a suggested command. The errors of records do not know it.
     pub(super) fn in_topic(mut self, topic: &str) -> Self {
         self.0.detail = self
             .0
@@ -200,12 +151,12 @@ impl ApiError {
         stored: Vec<LineRange>,
         unknown: Vec<LineRange>,
     ) -> Self {
-        (self.2.stored_lines, self.2.unknown_lines) = (stored, unknown);
+        (self.0.stored_lines, self.0.unknown_lines) = (stored, unknown);
         self
     }
 
     pub(super) fn with_dead_letters(mut self, count: Option<u64>) -> Self {
-        self.2.dead_lettered = count;
+        self.0.dead_lettered = count;
         self
     }
 
@@ -289,7 +240,7 @@ impl From<AuthError> for ApiError {
             // The released list of codes has none for this status.
             AuthError::Unauthenticated(_) => {
                 (problem.0.status, problem.0.title) = (401, "unauthorized".into());
-                problem.2.missing = Some("credentials");
+                problem.0.missing = Some("credentials".into());
             }
             AuthError::Throttled(_, wait) => {
                 problem.1 = NonZeroU32::new(wait.as_secs_f64().ceil() as u32)
@@ -319,12 +270,6 @@ impl From<GroupError> for ApiError {
                 .with_field(error.setting())
                 .caused_by(error.refusal_cause()),
         }
-    }
-}
-
-impl From<released::GroupError> for ApiError {
-    fn from(error: released::GroupError) -> Self {
-        GroupError::from(error).into()
     }
 }
 
@@ -425,7 +370,7 @@ impl From<ProduceError> for ApiError {
             .with_outcome(error.outcome());
         match error {
             ProduceError::Record { index, source } => {
-                problem.2.record = Some(index);
+                problem.0.record = Some(index);
                 problem.2.cause = Some(source.refusal_cause());
             }
             ProduceError::Partition(unknown) => problem.0.partition = Some(unknown.partition.0),

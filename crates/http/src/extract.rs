@@ -208,14 +208,14 @@ impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
 }
 
 /// A small JSON body.
-pub(super) struct Json<T>(pub(super) T);
+pub(super) struct Json<T, const LIMIT: usize = { limits::ADMIN_BODY_BYTES }>(pub(super) T);
 
-impl<T: DeserializeOwned> FromRequest<Arc<App>> for Json<T> {
+impl<T: DeserializeOwned, const LIMIT: usize> FromRequest<Arc<App>> for Json<T, LIMIT> {
     type Rejection = ApiError;
     async fn from_request(request: Request<Body>, app: &Arc<App>) -> Result<Self, ApiError> {
         let (parts, body) = request.into_parts();
         expect_json(&parts.headers)?;
-        let bytes = read_small(&parts, body, app).await?;
+        let bytes = read_up_to(LIMIT, &parts, body, app).await?;
         parse(&text::as_utf8(bytes)?).map(Self)
     }
 }
@@ -261,13 +261,18 @@ pub(super) fn is_charged(budgets: &Budgets, headers: &HeaderMap, body: &Body) ->
 
 /// Reads a body that is no list of records.
 pub(super) async fn read_small(parts: &Parts, body: Body, app: &App) -> Result<Bytes, ApiError> {
+    read_up_to(limits::ADMIN_BODY_BYTES, parts, body, app).await
+}
+
+/// As [`read_small`], with another limit.
+async fn read_up_to(limit: usize, parts: &Parts, body: Body, app: &App) -> Result<Bytes, ApiError> {
     // Some clients set Content-Encoding on all requests, also on those without a body.
     if hyper::body::Body::is_end_stream(&body) {
         return Ok(Bytes::new());
     }
     let charge = parts.extensions.get::<ParsedBody>();
     let budget = charge.map(|_| app.admission.budgets().requests.of_caller());
-    let (limit, payer) = (limits::ADMIN_BODY_BYTES, parts.extensions.get());
+    let payer = parts.extensions.get();
     let (bytes, mut share) =
         read_admitted(&parts.headers, body, limit, budget.as_ref(), payer).await?;
     if let Some((parsed, budget)) = charge.zip(budget) {
@@ -364,4 +369,6 @@ pub(crate) struct DeleteParams {
     /// Do not wait for dead letters that are still being copied. They are lost. It also deletes a topic that is a mirror with moved groups.
     #[serde(default)]
     pub(crate) force: bool,
+    /// The `preview` of a dry run. The request gets 409 if it would now give up more.
+    pub(crate) if_preview: Option<String>,
 }

@@ -10,6 +10,7 @@ use pilgrimage_api::v1::{AclRule, Impact, ObjectKind, ObjectName, PlannedChanges
 use pilgrimage_broker::Authenticated;
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::Code;
+use pilgrimage_core::types::limits::PLAN_BODY_BYTES;
 
 /// The right that shows an object. None for a subject, which is no [`Resource`].
 fn right_to_see(object: &ObjectName) -> Result<Option<(Operation, Resource)>, ApiError> {
@@ -24,7 +25,7 @@ fn right_to_see(object: &ObjectName) -> Result<Option<(Operation, Resource)>, Ap
     }))
 }
 
-fn sees(user: &Authenticated, object: &ObjectName) -> bool {
+pub(crate) fn sees(user: &Authenticated, object: &ObjectName) -> bool {
     right_to_see(object).is_ok_and(|right| match right {
         Some((operation, resource)) => user.may(operation, &resource),
         None => user.may_on_subject(Operation::Describe, &object.name),
@@ -40,7 +41,7 @@ fn sees(user: &Authenticated, object: &ObjectName) -> bool {
 pub(crate) async fn find_impact(
     app: AdmittedApp,
     caller: Caller,
-    Json(mut request): Json<PlannedChanges>,
+    Json(mut request): Json<PlannedChanges, PLAN_BODY_BYTES>,
 ) -> Result<axum::Json<Impact>, ApiError> {
     let mut seen = BTreeSet::new();
     for change in &mut request.changes {

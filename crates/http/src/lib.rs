@@ -86,6 +86,8 @@ pub struct App {
     /// For decompressing NDJSON streams. They may stay open for days, so they must not hold the budget of other requests.
     /// Not counted without a memory limit.
     zstd_windows: Option<Budget>,
+    /// The one new NDJSON stream that waits for memory. Users take turns.
+    next_stream: Budget,
     sqs: pilgrimage_sqs::Sqs,
     sqs_meter: router::Meter,
     /// Fires when the node begins to shut down: long answers end.
@@ -175,6 +177,7 @@ impl App {
         let open_windows = |limit| budgets.account.open(windows, limit as usize / 8);
         Ok(Self {
             zstd_windows: budgets.plan.limit().map(open_windows),
+            next_stream: Budget::new(1, Exhausted::Requests),
             sqs: pilgrimage_sqs::Sqs::new(admission.for_sqs(), stop.clone()),
             sqs_meter: router::Meter::new("sqs".into()),
             admission,

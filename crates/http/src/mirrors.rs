@@ -13,8 +13,8 @@ use crate::extract::{
     Json, OptionalJson, Params, PathPartition, Topic, group_name, media_type, not_taken,
 };
 use pilgrimage_api::v1::{
-    KAFKA_BATCHES, Mirror, MirrorAppended, MirrorList, MirrorListFields, MirrorMove,
-    MirrorPartition, MovedGroup, NewMirror, Problem,
+    KAFKA_BATCHES, Mirror, MirrorAppended, MirrorList, MirrorMove, MirrorPartition, MovedGroup,
+    NewMirror, Problem,
 };
 use pilgrimage_broker::{MirrorError, kafka_group_name};
 use pilgrimage_core::auth::{Operation, Resource};
@@ -36,7 +36,7 @@ impl From<MirrorError> for ApiError {
 pub(crate) async fn list_mirrors(app: AdmittedApp, caller: Caller) -> axum::Json<MirrorList> {
     let is_listed = |name: &TopicName| caller.sees(Resource::Topic(name.clone()));
     let mirrors = app.mirrors.list(&is_listed).await;
-    axum::Json(MirrorListFields { mirrors }.into())
+    axum::Json(MirrorList { mirrors })
 }
 
 /// Creates a topic that takes only the records of a Kafka topic, or adds partitions to it.
@@ -48,7 +48,7 @@ pub(crate) async fn list_mirrors(app: AdmittedApp, caller: Caller) -> axum::Json
     responses(
         (status = 200, description = "The mirror exists, with at least these partitions", body = Mirror),
         (status = 201, description = "The mirror is created", body = Mirror),
-        (status = 409, description = "The topic exists and is no mirror of this origin, or the cluster level is below 9", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The topic exists and is no mirror of this origin", body = Problem, content_type = "application/problem+json"),
         (status = 422, description = "A limit of the node is reached", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn put_mirror(

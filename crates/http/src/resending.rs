@@ -33,7 +33,6 @@ fn since(text: Option<&str>, app: &AdmittedApp) -> Result<Option<Timestamp>, Api
     params(("name" = String, Path, description = "Name of the subscription"), AttemptQuery),
     responses(
         (status = 200, body = DeliveryAttempts),
-        (status = 409, description = "The cluster's upgrade is not finalized", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(super) async fn list_subscription_attempts(
     app: AdmittedApp,
@@ -59,7 +58,7 @@ pub(super) async fn list_subscription_attempts(
 
 /// Sends a finished record once more from this node, and waits up to 30 s for the response.
 ///
-/// The request is not retried, and without `stable_ids` has a new `webhook-id`. Success settles the record's dead letter.
+/// The request is not retried, and keeps its `webhook-id` unless `stable_ids` is off. Success settles the record's dead letter.
 #[utoipa::path(post, path = "/v1/subscriptions/{name}/messages/{topic}/{partition}/{offset}/resend", tag = "Subscriptions",
     params(("name" = String, Path, description = "Name of the subscription"), MessagePath),
     responses(
@@ -79,7 +78,7 @@ pub(super) async fn resend_push_message(
     Ok(axum::Json(attempt.await?))
 }
 
-/// Sends all records since a time again. Without `stable_ids`, each gets a new `webhook-id`.
+/// Sends all records since a time again. Each keeps its `webhook-id` unless `stable_ids` is off.
 ///
 /// They meet the present filter. Cancelled records stay cancelled, and earlier ones that are pending stay pending.
 #[utoipa::path(post, path = "/v1/subscriptions/{name}/replay", tag = "Subscriptions",

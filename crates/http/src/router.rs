@@ -34,9 +34,9 @@ use crate::AdmittedApp;
 use crate::codec::misplaced::RouteOptions;
 use crate::codec::response_encoding::Encoders;
 use crate::conditions::{self, Creations, Unmet};
-use crate::warnings::{SHORT_DELAY, Warning};
+use crate::warnings::Warning;
 use pilgrimage_broker::budget::{Holder, Share};
-use pilgrimage_broker::{Admission, Admitted, Authenticated, short_delays};
+use pilgrimage_broker::{Admission, Admitted, Authenticated};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::telemetry;
 use pilgrimage_core::types::Code;
@@ -279,7 +279,7 @@ impl Router {
             Box::pin(publish::serve(app, resource, request)).right_future()
         };
         let served = gate.serve(peer, request, handler);
-        Either::Left(Box::pin(short_delays::watch(served)))
+        Either::Left(Box::pin(served))
     }
 
     async fn acquire(
@@ -426,10 +426,10 @@ impl Service<Request<Body>> for Gated {
             }
             route.call(request).map(|Ok(response)| response)
         };
-        Box::pin(short_delays::watch(async move {
+        Box::pin(async move {
             let _parsed = parsed;
             Ok(gate.serve(peer, request, handler).await)
-        }))
+        })
     }
 }
 
@@ -511,7 +511,6 @@ impl GateInner {
         };
         if response.status().is_success() {
             warning.add_to(response.headers_mut());
-            Warning::when(short_delays::is_seen(), SHORT_DELAY).add_to(response.headers_mut());
         }
         self.meter.count(method.as_str(), response.status(), began);
         keep_while_streamed(response, stream)
@@ -536,7 +535,12 @@ impl GateInner {
                 return Ok(Default::default());
             }
             (_, On::Public) => Holder::unauthenticated(),
-            (Some(peer), _) => claim(peer, user.map(Authenticated::name), parts)?,
+            (Some(peer), _) => claim(
+                admission.budgets(),
+                peer,
+                user.map(Authenticated::name),
+                parts,
+            )?,
         };
         let stream = take_stream(admission.budgets(), &holder, parts.version);
         Ok((

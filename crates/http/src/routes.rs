@@ -356,7 +356,6 @@ pub fn router(app: Arc<App>) -> Router {
 /// The OpenAPI document of the HTTP interface.
 pub fn document() -> utoipa::openapi::OpenApi {
     let mut document = routes(None).finish().1;
-    super::schemas::add_later_fields(&mut document);
     super::schemas::remove_defaults(&mut document);
     super::responses::complete(&mut document);
     add_security(&mut document);
@@ -420,7 +419,7 @@ mod tests {
         let committed = std::fs::read(&path).unwrap_or_default();
         assert!(
             committed == described.as_bytes(),
-            "openapi/openapi.json differs from the code; write it anew with: UPDATE=1 cargo test openapi"
+            "openapi/openapi.json differs from the code; write it anew with: UPDATE=1 cargo test --lib openapi"
         );
     }
 

@@ -14,7 +14,10 @@ use super::produce::idempotency::{once, put_replayed};
 use super::produce::publish::position;
 use crate::AdmittedApp;
 use crate::codec::settings;
-use pilgrimage_api::v1::{Position, Problem, Schedule, ScheduleList, ScheduleSettings};
+use crate::dry_run::{PreviewParams, Step};
+use pilgrimage_api::v1::{
+    DryRunAction, Position, Problem, Schedule, ScheduleList, ScheduleSettings,
+};
 use pilgrimage_broker::Once;
 use pilgrimage_core::types::{Code, GroupName, InvalidName};
 
@@ -36,22 +39,24 @@ impl<S: Sync> FromRequestParts<S> for Name {
 /// The caller becomes its owner, and needs `write` on the topic and `read` on the name as a group. To replace another
 /// owner's schedule needs `alter` on the name. Replacing keeps a pause, and pending times unless the timing changes.
 #[utoipa::path(put, path = "/v1/schedules/{name}", tag = "Schedules",
-    params(("name" = String, Path, description = "Name of the schedule")),
+    params(("name" = String, Path, description = "Name of the schedule"), PreviewParams),
     request_body = ScheduleSettings,
     responses(
         (status = 200, description = "The schedule is replaced", body = Schedule),
         (status = 201, description = "The schedule is created", body = Schedule),
         (status = 400, description = "The timing is not valid or never due, or the topic would refuse the record", body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "The cluster's upgrade is not finalized", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(super) async fn put_schedule(
     app: AdmittedApp,
+    Params(params): Params<PreviewParams>,
     Name(name): Name,
     caller: Caller,
     request: Request,
 ) -> Result<(StatusCode, axum::Json<Schedule>), ApiError> {
     let body = json_body(request, &app.shared).await?.unwrap_or_default();
     let (settings, record) = settings::schedule(&body)?;
+    let step = Step::new(DryRunAction::Put, "schedule", name.as_str()).with(&body);
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let (schedule, is_new) = app
         .schedules
         .as_user(caller.user())
@@ -95,13 +100,16 @@ pub(super) async fn list_schedules(
 
 /// Deletes a schedule. Its topic and its records are kept.
 #[utoipa::path(delete, path = "/v1/schedules/{name}", tag = "Schedules",
-    params(("name" = String, Path, description = "Name of the schedule")),
+    params(("name" = String, Path, description = "Name of the schedule"), PreviewParams),
     responses((status = 204, description = "The schedule is deleted")))]
 pub(super) async fn delete_schedule(
     app: AdmittedApp,
+    Params(params): Params<PreviewParams>,
     Name(name): Name,
     caller: Caller,
 ) -> Result<StatusCode, ApiError> {
+    let step = Step::new(DryRunAction::Delete, "schedule", name.as_str());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     app.schedules.as_user(caller.user()).delete(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -9,9 +9,10 @@ use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::settings::Settings;
 use crate::consume::groups::PageParams;
+use crate::dry_run::{PreviewParams, Step};
 use crate::error::ApiError;
 use crate::extract::{Params, path_param};
-use pilgrimage_api::v1::{Problem, Source, SourceList, SourceSettings};
+use pilgrimage_api::v1::{DryRunAction, Problem, Source, SourceList, SourceSettings};
 use pilgrimage_core::types::{GroupName, InvalidName};
 
 /// The source of the path.
@@ -32,15 +33,16 @@ impl<S: Sync> FromRequestParts<S> for Name {
 /// The caller becomes its owner, and needs `write` on the topic and `read` on the name as a group. Changing another
 /// owner's source needs `alter` on the name. An omitted field keeps its value.
 #[utoipa::path(put, path = "/v1/sources/{name}", tag = "Sources",
-    params(("name" = String, Path, description = "Name of the source")),
+    params(("name" = String, Path, description = "Name of the source"), PreviewParams),
     request_body = SourceSettings,
     responses(
         (status = 200, description = "The source is changed", body = Source),
         (status = 201, description = "The source is created", body = Source),
-        (status = 409, description = "The cluster's upgrade is not finalized", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "Another request has just changed the source's topic", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(super) async fn put_source(
     app: AdmittedApp,
+    Params(params): Params<PreviewParams>,
     Name(name): Name,
     caller: Caller,
     Settings(given): Settings<SourceSettings>,
@@ -49,6 +51,9 @@ pub(super) async fn put_source(
         app.sources.as_user(caller.user()),
         given.unwrap_or_default(),
     );
+    let body = serde_json::json!(given).to_string();
+    let step = Step::new(DryRunAction::Put, "source", name.as_str()).with(body.as_bytes());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let (source, is_new) = sources.put(&name, &given).await?;
     let status = match is_new {
         true => StatusCode::CREATED,
@@ -85,13 +90,16 @@ pub(super) async fn list_sources(
 
 /// Deletes a source. Its topic and its records are kept.
 #[utoipa::path(delete, path = "/v1/sources/{name}", tag = "Sources",
-    params(("name" = String, Path, description = "Name of the source")),
+    params(("name" = String, Path, description = "Name of the source"), PreviewParams),
     responses((status = 204, description = "The source is deleted")))]
 pub(super) async fn delete_source(
     app: AdmittedApp,
+    Params(params): Params<PreviewParams>,
     Name(name): Name,
     caller: Caller,
 ) -> Result<StatusCode, ApiError> {
+    let step = Step::new(DryRunAction::Delete, "source", name.as_str());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     app.sources.as_user(caller.user()).delete(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

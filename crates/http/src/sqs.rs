@@ -13,7 +13,7 @@ use crate::auth::caller::check_anonymous;
 use crate::codec::body::read_admitted;
 use crate::conn::holding::take_stream;
 use crate::conn::middleware::Peer;
-use crate::conn::response_budget::Desk;
+use crate::conn::response_budget::ResponseBudget;
 use crate::error::ApiError;
 use crate::router::Router;
 use pilgrimage_broker::budget::{BRIEF_TIMEOUT, Holder, SMALL_BYTES, Share};
@@ -119,8 +119,11 @@ async fn call(app: &App, peer: &Peer, request: Request<Body>) -> Result<Body, Er
     if json.len() <= SMALL_BYTES {
         return Ok(json.into());
     }
-    let desk = peer.connection.holder().enter(|| Desk::new(app, peer));
-    let body = desk.body(reply.memory, vec![json.clone()]).await;
+    let budget = peer
+        .connection
+        .holder()
+        .enter(|| ResponseBudget::new(app, peer));
+    let body = budget.body(reply.memory, vec![json.clone()]).await;
     Ok(body.unwrap_or_else(|_| json.into()))
 }
 

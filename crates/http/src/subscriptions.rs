@@ -9,20 +9,22 @@ use utoipa::IntoParams;
 
 use super::auth::caller::Caller;
 use super::codec::{query, settings};
-use super::conn::response_budget::Desk;
+use super::conn::response_budget::ResponseBudget;
 use super::consume::all_keys::AllKeys;
 use super::consume::groups::{PageParams, start};
-use super::consume::queues::{REDRIVEN, ROOM, RedriveResponse, counts_of, redrive_response};
+use super::consume::queues::{
+    REDRIVEN, ROOM, RedriveResponse, UntilHeader, counts_of, portion, redrive_response,
+};
 use super::consume::reminders::ReminderTopics;
 use super::error::ApiError;
 use super::extract::{OptionalJson, Params, json_body, path_param, within};
 use crate::AdmittedApp;
+use crate::dry_run::{ChangeParams, PreviewParams, Step};
 use crate::schemas::ValuesHeader;
 use crate::warnings::{UNMARKED, Warning};
 use pilgrimage_api::v1::{
-    DeadLetters, DeliveryAttempt, Problem, RedriveRequest, Redriven, RotateSecretRequest,
-    Subscription, SubscriptionFields, SubscriptionList, SubscriptionListFields, SubscriptionPatch,
-    SubscriptionState,
+    DeadLetters, DeliveryAttempt, DryRunAction, Problem, RedriveRequest, Redriven,
+    RotateSecretRequest, Subscription, SubscriptionList, SubscriptionPatch, SubscriptionState,
 };
 use pilgrimage_broker::QueueControls;
 use pilgrimage_broker::subscriptions::{PutSubscription, SubscriptionError, SubscriptionStatus};
@@ -55,7 +57,7 @@ pub(super) fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscr
     let settings = definition.settings;
     let types = status.event_types;
     let controls = QueueControls::new(settings.fairness, definition.paused.is_some());
-    Subscription::from(SubscriptionFields {
+    Subscription {
         name: definition.name.to_string(),
         secret,
         state: match definition.paused {
@@ -99,7 +101,7 @@ pub(super) fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscr
         rate: status.rate,
         last_error: activity.last_error,
         recent_attempts: activity.recent.into(),
-    })
+    }
 }
 
 /// Creates a push subscription or changes its settings; omitted settings keep their values.
@@ -107,7 +109,8 @@ pub(super) fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscr
 /// Only the response that creates it has the signing `secret`. It needs `read` on its topics, and on its name as a
 /// group. To change another owner's subscription needs `alter` on the name.
 ///
-/// A new `filter` replaces the whole old one, and the header `pilgrimage-warning` names the conditions that it drops.
+/// A new `filter` replaces the whole old one, and `topics` the whole list. To drop a condition, or a topic with
+/// undelivered records, needs `force`.
 ///
 /// The body may be a description, as `GET` returns it. If its `url` is unchanged, the subscription keeps its owner, and
 /// the user, password and query of its URL.
@@ -115,16 +118,18 @@ pub(super) fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscr
     params(
         ("name" = String, Path, description = "Name of the subscription"),
         ("If-None-Match" = Option<String>, Header, description = "With `*`, an existing subscription is not changed"),
+        ChangeParams,
     ),
     request_body = SubscriptionPatch,
     responses(
         (status = 200, description = "The subscription has these settings now", body = Subscription),
         (status = 201, description = "The subscription is created", body = Subscription),
         (status = 400, description = "A setting or the URL is not valid, its host or address is not allowed, or push is turned off", body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "It exists despite `If-None-Match`, or `key_ordered` or `secret` would change", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "It exists despite `If-None-Match`, `key_ordered` or `secret` would change, or the change needs `force`", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(super) async fn put_subscription(
     app: AdmittedApp,
+    Params(params): Params<ChangeParams>,
     Name(name): Name,
     caller: Caller,
     headers: HeaderMap,
@@ -150,6 +155,9 @@ pub(super) async fn put_subscription(
     let topics = patch.topics.iter().flatten().flat_map(|it| it.parse());
     let reminders =
         ReminderTopics::authorize(&caller, known, topics.collect(), patch.latest_per_key).await?;
+    let given = serde_json::json!(patch).to_string();
+    let step = Step::new(DryRunAction::Put, "subscription", name.as_str()).with(given.as_bytes());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let request = PutSubscription {
         name,
         start: patch
@@ -160,6 +168,7 @@ pub(super) async fn put_subscription(
         only_create: headers
             .get(header::IF_NONE_MATCH)
             .is_some_and(|tag| tag == "*"),
+        force: params.force,
         patch,
     };
     let (mut status, secret) = app
@@ -172,15 +181,12 @@ pub(super) async fn put_subscription(
     };
     let of_change = status.change_warning.take();
     let stored = wire(status, secret);
-    let of_sources = Warning::of_sources(&app, &stored.topics, stored.latest_per_key);
     // A failure must not hide the secret, which no other response has.
     let unmarked = reminders.mark(&app, &caller).await.err();
     let unmarked = unmarked.map(|_| UNMARKED.to_owned());
     let has_secret = is_description && settings::has_secret(&body);
     let of_secret = Warning::when(has_secret, SECRET_IN_DESCRIPTION);
-    let texts = [of_sources.0, of_change, of_secret.0, unmarked]
-        .into_iter()
-        .flatten();
+    let texts = [of_change, of_secret.0, unmarked].into_iter().flatten();
     let warning = Warning(texts.reduce(|all, next| format!("{all}; {next}")));
     Ok((code, warning, axum::Json(stored)))
 }
@@ -236,34 +242,37 @@ pub(super) async fn list_subscriptions(
         .list_subscriptions(caller.user(), &page, is_paused)
         .await?;
     let last = all.last().filter(|_| more);
-    Ok(axum::Json(SubscriptionList::from(SubscriptionListFields {
+    Ok(axum::Json(SubscriptionList {
         next_page_token: last.map(|last| last.definition.name.to_string()),
         subscriptions: all
             .into_iter()
             .map(|status| wire(status, None))
             .filter(|it| state.is_none_or(|state| state == it.state))
             .collect(),
-    })))
+    }))
 }
 
 /// Deletes a subscription. Its topics and its dead-letter topic are kept.
 #[utoipa::path(delete, path = "/v1/subscriptions/{name}", tag = "Subscriptions",
-    params(("name" = String, Path, description = "Name of the subscription")),
+    params(("name" = String, Path, description = "Name of the subscription"), PreviewParams),
     responses(
         (status = 204, description = "The subscription is deleted"),
     ))]
 pub(super) async fn delete_subscription(
     app: AdmittedApp,
+    Params(params): Params<PreviewParams>,
     Name(name): Name,
     caller: Caller,
 ) -> Result<StatusCode, ApiError> {
+    let step = Step::new(DryRunAction::Delete, "subscription", name.as_str());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     app.subscriptions
         .delete_subscription(caller.user(), &name)
         .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Stops deliveries. A paused subscription keeps its position, and retention keeps its undelivered records for a week.
+/// Stops deliveries. A paused subscription keeps its position, and retention keeps its undelivered records.
 ///
 /// It applies to all keys, so a body that names a key is refused.
 #[utoipa::path(post, path = "/v1/subscriptions/{name}/pause", tag = "Subscriptions",
@@ -369,11 +378,11 @@ pub(super) async fn subscription_dead_letters(
     uri: Uri,
     headers: HeaderMap,
     caller: Caller,
-    desk: Desk,
+    budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
     let limit = params.limit.unwrap_or(limits::READ_RECORDS_DEFAULT);
     let limit = within("limit", limit, limits::READ_RECORDS_MAX)?;
-    let mut room = desk.take(ROOM).await?;
+    let mut room = budget.take(ROOM).await?;
     let (subscriptions, user) = (&app.subscriptions, caller.user());
     let key = params.key.and_then(|_| query::bytes(&uri, "key"));
     let letters = subscriptions.subscription_dead_letters(user, &name, key.as_deref(), limit);
@@ -396,7 +405,7 @@ pub(super) async fn subscription_dead_letters(
         );
     }
     out.extend_from_slice(b"]}");
-    let body = desk.hand_out(room, out.into())?;
+    let body = budget.hand_out(room, out.into())?;
     Ok((warning, [(header::CONTENT_TYPE, "application/json")], body).into_response())
 }
 
@@ -404,7 +413,7 @@ pub(super) async fn subscription_dead_letters(
 ///
 /// Only this subscription delivers them again: other subscriptions, queues and groups skip them.
 #[utoipa::path(post, path = "/v1/subscriptions/{name}/redrive", tag = "Subscriptions",
-    params(("name" = String, Path, description = "Name of the subscription")),
+    params(("name" = String, Path, description = "Name of the subscription"), UntilHeader),
     request_body(content = RedriveRequest, description = "Optional"),
     responses(
         (status = 200, body = Redriven),
@@ -413,6 +422,7 @@ pub(super) async fn subscription_dead_letters(
 pub(super) async fn redrive_subscription(
     app: AdmittedApp,
     Name(name): Name,
+    headers: HeaderMap,
     caller: Caller,
     OptionalJson(request): OptionalJson<RedriveRequest>,
 ) -> Result<RedriveResponse, ApiError> {
@@ -421,7 +431,7 @@ pub(super) async fn redrive_subscription(
     let queue = queue.await?;
     let redriven = app
         .subscriptions
-        .redrive_subscription(caller.user(), &name, max)
+        .redrive_subscription(caller.user(), &name, max, portion(&headers)?)
         .await?;
     Ok(redrive_response(&app, &queue, redriven).await)
 }

@@ -7,16 +7,10 @@ use axum::response::{IntoResponseParts, ResponseParts};
 
 use crate::AdmittedApp;
 use pilgrimage_api::v1::HEADER_WARNING;
-use pilgrimage_core::types::{CleanupPolicy, GroupName, TopicName, TopicSettings};
+use pilgrimage_core::types::{CleanupPolicy, GroupName, TopicSettings};
 
-const HOUR_MS: u64 = 3_600_000;
-/// As early as health warns of the unfinished messages of an idle queue.
-const LETTER_NOTICE_MS: u64 = 72 * HOUR_MS;
-
-pub(crate) const AUTO_COMMIT: &str = "records are committed 3 s after they are sent, so a client that crashes loses \
-    those that it has not processed; choose commit=manual to commit yourself, or commit=auto to accept that";
 pub(crate) const AT_MOST_ONCE: &str = "delivery is at most once: the position is stored before the message is \
-    returned; a consumer group delivers at least once";
+    returned; the header Pilgrimage-Receipt: wanted keeps the message until you confirm it";
 pub(crate) const KEY_SUBJECT: &str = "encoded keys contain their schema id, so a new version of the key subject \
     moves keys to other partitions, which breaks their order";
 pub(crate) const KEY_VERSION: &str = "a topic encodes its keys with this subject: unless only spelling or annotations \
@@ -28,8 +22,6 @@ pub(crate) const UNMARKED: &str = "the topics may still accept a key in several 
 pub(crate) const TIMEOUT_IN_QUERY: &str = "timeout has no effect in the query; use wait to wait for messages, or put timeout into the body to limit each delivery";
 pub(crate) const KEY_NOT_RESTING: &str = "whole_key put off only the messages themselves, because the queue is not \
     fair; set fair=true";
-pub(crate) const SHORT_DELAY: &str = "deliver-after has no unit, so it counts milliseconds, not seconds; add a unit, \
-    as in 90s or 90ms";
 const LETTERS_REMAIN: &str =
     "dead letters remain: redrive again, and discard those that cannot be sent";
 
@@ -71,9 +63,6 @@ impl Warning {
     ) -> Self {
         let is_unlimited = settings.retention_ms.is_none() && settings.retention_bytes.is_none();
         let mut texts = Vec::new();
-        if before == CleanupPolicy::Delete && after != before {
-            texts.push("compaction does not wait for groups, queues or subscriptions, which can miss a key's older records");
-        }
         if before != after && after == CleanupPolicy::Compact {
             texts.push("the topic's retention limits are removed, and changing cleanup back does not restore them");
         }
@@ -83,40 +72,21 @@ impl Warning {
         Self((!texts.is_empty()).then(|| texts.join("; ")))
     }
 
-    /// For a queue or a subscription. With `latest_per_key`, it drops a key's older messages anyway.
-    pub(crate) fn of_sources(app: &AdmittedApp, topics: &[String], latest_per_key: bool) -> Self {
-        let mut names = topics.iter().filter_map(|it| it.parse::<TopicName>().ok());
-        let compacted = names.find(|name| {
-            let policy = app.topics.cleanup_policy(name);
-            !latest_per_key && policy.is_some_and(|it| it != CleanupPolicy::Delete)
-        });
-        Self(compacted.map(|topic| {
-            format!(
-                "topic {topic} is compacted: an unfinished message can be removed without a dead letter once its key \
-                 has a newer record; the topic's min_compaction_lag_ms delays that"
-            )
-        }))
-    }
-
-    /// For a list of dead letters, or a search by key. A failed check must not hide the list.
+    /// For a list of dead letters, if it is a search by key. A failed check must not hide the list.
     pub(crate) async fn of_letters(app: &AdmittedApp, queue: &GroupName, is_search: bool) -> Self {
+        if !is_search {
+            return Self(None);
+        }
         let Ok(Some(letter)) = app.dead_letters.oldest_pending(queue).await else {
             return Self(None);
         };
-        let (topic, mut texts) = (&letter.topic, Vec::new());
-        if is_search && letter.is_beyond_search {
-            texts.push(format!(
+        Self(letter.is_beyond_search.then(|| {
+            format!(
                 "only the newest 100,000 dead letters of each partition were searched: to find older ones, filter \
-                 topic {topic} by the key"
-            ));
-        }
-        if let Some(left) = letter.kept_for_ms.filter(|ms| *ms <= LETTER_NOTICE_MS) {
-            texts.push(format!(
-                "retention may delete pending dead letters within {} h: redrive them, or raise the retention of topic {topic}",
-                left / HOUR_MS + 1
-            ));
-        }
-        Self((!texts.is_empty()).then(|| texts.join("; ")))
+                 topic {} by the key",
+                letter.topic
+            )
+        }))
     }
 
     /// After a redrive. A failed check must neither hide its result nor claim that it is complete.

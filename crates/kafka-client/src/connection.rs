@@ -10,7 +10,6 @@ use pilgrimage_kafka_wire::messages::{
 };
 use pilgrimage_kafka_wire::{ApiKey, ErrorCode, RequestBody};
 use tokio::time::Instant;
-use uuid::Uuid;
 
 use crate::sasl::{Login, Mechanism};
 use crate::transport::{Transport, within};
@@ -183,7 +182,7 @@ async fn log_in(
             .address
             .login_failed(Some(offer.error_code), cause));
     }
-    let nonce = Uuid::new_v4().simple().to_string();
+    let nonce = format!("{:032x}", rand::random::<u128>());
     let first = authenticate(transport, version, login.first_message(&nonce)).await?;
     if login.mechanism == Mechanism::Plain {
         return Ok(first);

@@ -7,7 +7,6 @@
 mod address;
 mod admin;
 mod connection;
-mod der;
 mod error;
 mod groups;
 mod link;
@@ -17,7 +16,6 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod transport;
-mod verify;
 
 pub use address::Address;
 pub use admin::{Admin, Config, Leader, Metadata, Topic, Which};

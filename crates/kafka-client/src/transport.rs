@@ -155,7 +155,9 @@ fn classify(address: &Address, cause: &io::Error) -> Error {
     use AlertDescription as Alert;
     use rustls::Error::{AlertReceived, InvalidCertificate, PeerIncompatible};
     let problem = match cause.get_ref().and_then(|it| it.downcast_ref()) {
-        Some(InvalidCertificate(CertificateError::NotValidForName)) => format!(
+        Some(InvalidCertificate(
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+        )) => format!(
             "its certificate is not valid for the name {}; use a name that the certificate has, \
              or skip this check with an empty ssl.endpoint.identification.algorithm",
             address.host

@@ -62,7 +62,6 @@ pub(crate) async fn serve(
                 peer,
                 user,
                 closing: closing.child_token(),
-                has_sent_unreadable_delay: false.into(),
             };
             let (header, request) = holder
                 .scope(exchange(

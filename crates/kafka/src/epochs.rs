@@ -1,5 +1,6 @@
 //! Leader epochs (KIP-320). Consumers see only committed records, which only an unclean election or a restore can
-//! drop. The partition's metadata lists those (PROTOCOL R6), so nothing here reads the log.
+//! drop. The partition's metadata lists those (PROTOCOL R6), so nothing here reads the log. Only the log tells of a
+//! restored snapshot (B5), which the handlers therefore look for.
 
 use std::cmp::Ordering;
 

@@ -62,7 +62,9 @@ impl Failure {
     /// A change of a topic that failed. Only its moves of replicas can conflict with the cluster's state.
     pub(crate) fn of_change(error: TopicError) -> Self {
         match error.code() {
-            Code::Conflict => Self::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, error),
+            Code::Conflict if !matches!(error, TopicError::NeedsForce(_)) => {
+                Self::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, error)
+            }
             _ => error.into(),
         }
     }
@@ -160,6 +162,11 @@ impl From<TopicError> for Failure {
     fn from(error: TopicError) -> Self {
         match (translate(error.code()), error) {
             (ErrorCode::INVALID_CONFIG, TopicError::Settings(error)) => error.into(),
+            // Kafka's requests cannot be forced.
+            (_, TopicError::NeedsForce(refusal)) => Self::new(
+                ErrorCode::INVALID_PARTITIONS,
+                format!("{refusal}, or use `pilgrimage topic alter --force`"),
+            ),
             (code, TopicError::Exists(name)) => {
                 Self::new(code, format!("topic {name} already exists"))
             }
@@ -212,8 +219,6 @@ pub(crate) fn transaction_code(
     use transaction::Refusal::*;
     let refusal = match error {
         KafkaTransactionError::Refused(refusal) => refusal,
-        // Clients give up on this code at once, and retry most others until their timeout.
-        KafkaTransactionError::Level => return ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
         // Producers retry this one, and know that nothing was appended.
         _ if api == ApiKey::Produce => return ErrorCode::NOT_ENOUGH_REPLICAS,
         KafkaTransactionError::NotCoordinator => return ErrorCode::NOT_COORDINATOR,

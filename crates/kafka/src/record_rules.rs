@@ -4,21 +4,17 @@ use crate::configs::Tolerance;
 use crate::error::Failure;
 use pilgrimage_broker::{LocalTopic, LocalTopics, OrderedBatch};
 use pilgrimage_core::record::Record;
-use pilgrimage_core::types::{Capability, Code, TimestampType, limits};
+use pilgrimage_core::types::{Code, TimestampType, limits};
 use pilgrimage_kafka_wire::{self as wire, ErrorCode};
 
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct RecordRules {
-    /// None while the limits of HTTP apply.
-    max_bytes: Option<u32>,
+    max_bytes: u32,
     tolerance: Tolerance,
 }
 
 impl RecordRules {
     pub(crate) fn new(topics: &LocalTopics, topic: &LocalTopic, sent: &wire::Batch) -> Self {
-        if !topics.allows(Capability::ExtendedKafka) {
-            return Self::default();
-        }
         let settings = &topic.entry().settings;
         // Kafka limits the batch as it was sent, so compression admits larger records.
         let max_bytes = match sent.encoded_len() <= settings.max_record_bytes as usize {
@@ -30,7 +26,7 @@ impl RecordRules {
             TimestampType::Append => Tolerance::default(),
         };
         Self {
-            max_bytes: Some(max_bytes),
+            max_bytes,
             tolerance,
         }
     }
@@ -52,7 +48,7 @@ impl RecordRules {
                 ..Failure::of_record(index, why)
             });
         }
-        let is_capped = self.max_bytes == Some(limits::RECORD_BYTES_MAX);
+        let is_capped = self.max_bytes == limits::RECORD_BYTES_MAX;
         batch
             .push(record, self.max_bytes)
             .map_err(|error| match error.code() {

@@ -103,7 +103,7 @@ impl Server {
                 .announce_kafka(self.0.options.name.as_deref(), &self.0.options.advertised);
             let problem = announced.await.err().map(|error| error.to_string());
             if let Some(problem) = problem.as_ref().filter(|_| problem != logged) {
-                tracing::warn!("{problem}");
+                tracing::warn!("cannot record the node's Kafka address: {problem}");
             }
             logged = problem;
             tokio::time::sleep(ANNOUNCE_INTERVAL).await;
@@ -160,9 +160,7 @@ impl Server {
         if !(is_local || options.allow_anonymous || admission.requires_auth()) {
             return Err("anonymous access is open to this machine only".into());
         }
-        admission
-            .check_kafka_level(options.name.as_deref())
-            .map_err(|error| error.to_string())
+        Ok(())
     }
 }
 

@@ -26,7 +26,6 @@ const WARNINGS: Rate = Rate {
 pub(crate) struct Telemetry {
     pub(crate) received_bytes: Counter,
     pub(crate) sent_bytes: Counter,
-    pub(crate) unreadable_delays: Counter,
     connections: Gauge,
     requests: BTreeMap<ApiKey, Counter>,
     began: Instant,
@@ -38,6 +37,11 @@ pub(crate) fn count_converted(on: &'static str, batches: u64) {
     if batches != 0 {
         counter!(KAFKA_CONVERTED_BATCHES, "on" => on).increment(batches);
     }
+}
+
+/// Counts records that are refused for a delay header that is no time.
+pub(crate) fn count_unreadable_delays(records: u64) {
+    counter!(KAFKA_UNREADABLE_DELAYS).increment(records);
 }
 
 /// Counts as an open connection until it is dropped.
@@ -52,10 +56,11 @@ impl Drop for Open<'_> {
 impl Telemetry {
     pub(crate) fn new() -> Self {
         let requests = |api: &ApiKey| (*api, counter!(KAFKA_REQUESTS, "api" => api.name()));
+        // An alert on its increase needs the series before the first refusal.
+        count_unreadable_delays(0);
         Self {
             received_bytes: counter!(KAFKA_RECEIVED_BYTES),
             sent_bytes: counter!(KAFKA_SENT_BYTES),
-            unreadable_delays: counter!(KAFKA_UNREADABLE_DELAYS),
             connections: gauge!(KAFKA_CONNECTIONS),
             requests: ApiKey::ALL.iter().map(requests).collect(),
             began: Instant::now(),

@@ -1,6 +1,4 @@
-//! The attributes that box a function's future, and that derive the released form of an error.
-
-mod released;
+//! The attribute that boxes a function's future.
 
 use proc_macro::TokenStream;
 use quote::{ToTokens, quote};
@@ -8,18 +6,6 @@ use syn::visit_mut::VisitMut;
 use syn::{
     FnArg, ItemFn, Lifetime, Pat, ReturnType, TypeReference, parse_macro_input, parse_quote,
 };
-
-/// Lets an error gain variants although its released form cannot. `#[released_as(module)]` copies the enum into a new
-/// module, and implements `From` in both directions.
-///
-/// - `#[unreleased(function)]` leaves a variant out of the copy. The function turns its fields into a released error.
-/// - `#[released_as(Type)]` gives a field another type in the copy.
-/// - `#[released_as(module, function)]` names the function that recognises unreleased variants in a released error.
-#[proc_macro_attribute]
-pub fn released_as(arguments: TokenStream, item: TokenStream) -> TokenStream {
-    released::expand(parse_macro_input!(arguments), parse_macro_input!(item))
-        .unwrap_or_else(|error| error.into_compile_error().into())
-}
 
 /// Makes an `async fn` return a boxed future, so that its body is compiled once, in its own crate. Otherwise every crate
 /// that awaits it compiles it again, with all that it awaits in turn. For functions off the produce and fetch paths.

@@ -65,8 +65,9 @@ impl Messaging {
                     let cutoff = time.cutoff().filter(|_| !shutdown.has_begun());
                     Some(cutoff?.counted())
                 });
+                let (log, space) = (handle.clone(), local.space().clone());
                 let coordinator =
-                    coordinator::spawn(handle.clone(), views, clock, deletes_by, table, tasks);
+                    coordinator::spawn(log, views, clock, deletes_by, table, space, tasks);
                 let burying = copier::run(Arc::downgrade(&self.dead_letters), coordinator.clone());
                 local.tasks().spawn("dead-letters", burying);
                 let copying =

@@ -1,13 +1,10 @@
 //! Why a use case failed: one enum per operation, each of whose leaves knows its wire code.
 
-pub(crate) mod released;
-
 use serde::{Deserialize, Serialize};
 
 use pilgrimage_api::v1::RefusalCause;
 use pilgrimage_core::record::{BatchError, InvalidRecord};
 use pilgrimage_core::types::{Code, Offset, Outcome, TopicName, TopicPartition, epoch_hint};
-use pilgrimage_macros::released_as;
 use pilgrimage_node::node::{RouteError, TopicError, UnknownPartition};
 use pilgrimage_node::partition::{self, AppendError, ColdError, SequenceError};
 use pilgrimage_storage::ReadError;
@@ -39,9 +36,7 @@ pub enum RecordRefusal {
     #[error("{0}")]
     KeyForm(String),
     /// It would pass for a redriven copy, which consumers skip.
-    #[error(
-        "the header redriven-for marks the record as a redriven copy in this topic: write it without that header"
-    )]
+    #[error("{}", InvalidRecord::MarkedAsRedriven)]
     MarkedAsRedriven,
     /// The dead letter at this position cannot be redriven now, for this reason.
     #[error("dead letter {0} stays pending: {1}")]
@@ -70,16 +65,12 @@ impl RecordRefusal {
 }
 
 /// Why records were not taken, or may not have been.
-#[released_as(produce_error)]
 #[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
 pub enum ProduceError {
     /// No such topic, and it may not or cannot be created.
     #[error(transparent)]
-    Topic(
-        #[from]
-        #[released_as(released::TopicError)]
-        TopicError,
-    ),
+    Topic(#[from] TopicError),
     /// No such partition.
     #[error(transparent)]
     Partition(#[from] UnknownPartition),
@@ -89,7 +80,6 @@ pub enum ProduceError {
         /// Which record of the request, from 0.
         index: usize,
         /// The rule.
-        #[released_as(InvalidRecord)]
         source: RecordRefusal,
     },
     /// A batch is damaged or breaks a rule.
@@ -142,14 +132,10 @@ pub enum ProduceError {
     },
     /// The partition turned the records away.
     #[error(transparent)]
-    Append(
-        #[from]
-        #[released_as(released::AppendError)]
-        AppendError,
-    ),
+    Append(#[from] AppendError),
     /// Several partitions were written and not all of them took their records.
     #[error("the records were appended to some partitions but not to others: {0}")]
-    Partial(#[released_as(Box<Self>)] Box<Self>),
+    Partial(Box<Self>),
     /// The partition's leader could not be asked, or did not answer.
     #[error(transparent)]
     Route(#[from] RouteError),
@@ -205,7 +191,7 @@ impl ProduceError {
                     SequenceError::UnknownProducer { .. } => Code::UnknownProducer,
                     SequenceError::KeyReused => Code::IdempotencyKeyReuse,
                 },
-                AppendError::NoSpace { .. } => Code::InsufficientStorage,
+                AppendError::NoSpace { .. } | AppendError::Held { .. } => Code::InsufficientStorage,
                 AppendError::Write { .. } => Code::WriteFailed,
                 AppendError::Offline { .. } => Code::PartitionOffline,
                 AppendError::Sync { .. } => Code::StorageFailed,

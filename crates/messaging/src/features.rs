@@ -7,7 +7,8 @@ use crate::budget::Budgets;
 use crate::consumers::{self, Consumers};
 use crate::coordinator_host;
 use crate::coordinators::{Coordinators, stable_offset};
-use crate::dead_letters::DeadLetters;
+use crate::dead_letters::by_origin::OriginIndex;
+use crate::dead_letters::{DeadLetters, sources};
 use crate::enforcement::Enforcement;
 use crate::groups::Groups;
 use crate::jobs::{Jobs, Waits, Watchers};
@@ -15,10 +16,10 @@ use crate::kafka_transactions::{KafkaTransactions, orphans};
 use crate::local::LocalTopics;
 use crate::mirrors::Mirrors;
 use crate::move_tasks::MoveTasks;
-use crate::queues::retention_floor::{self, RetentionFloor};
 use crate::queues::{Deliveries, Queues, background_scans};
 use crate::read::Reader;
 use crate::read::remote_watch::{self, Watches};
+use crate::retention_floor::{self, RetentionFloor};
 use crate::schemas::Schemas;
 use crate::topics::Topics;
 use crate::transactions::Transactions;
@@ -76,7 +77,6 @@ impl Messaging {
         let (watches, wanted) = Watches::new();
         let schemas = Schemas::new(node);
         let topics = Topics::new(node, tiering, coordinators);
-        replicas.spare_letters(topics.first_uncopied());
         let reader = Reader::new(node, replicas, coordinators, watches, &budgets);
         let enforcement = Enforcement::new(node, &schemas, &reader);
         let writer = Writer::new(node, replicas, &topics, &enforcement, &budgets.reads);
@@ -93,12 +93,15 @@ impl Messaging {
             writer: writer.clone(),
             groups: groups.clone(),
             queues: queues.clone(),
+            origins: OriginIndex::new(budgets.plan),
         });
         let retention_floor = Arc::new(RetentionFloor {
             node: node.clone(),
             replicas: replicas.clone(),
-            coordinators: coordinators.clone(),
+            queues: queues.clone(),
+            letters: dead_letters.clone(),
         });
+        replicas.spare_needed(retention_floor.first_needed());
         topics.expire_backlogs_with(queues.backlog_expiry());
         let transactions =
             Transactions::new(node, coordinators, &topics, &enforcement, &writer, &groups);
@@ -192,8 +195,11 @@ impl Messaging {
         tasks.spawn("queue-needs", needs);
         let scans = background_scans::run(Arc::downgrade(&self.queues));
         tasks.spawn("queue-scans", scans);
+        let sources = sources::note_earlier(Arc::downgrade(&self.dead_letters));
+        tasks.spawn("letter-sources", sources);
         let sweeps = self.reader.split_batches.clone().keep_swept();
         tasks.spawn("split-batches", sweeps);
+        tasks.spawn("read-cache", self.reader.cache.clone().keep_swept());
         tasks.spawn("key-indexes", self.reader.key_indexes.clone().keep_swept());
     }
 }

@@ -27,8 +27,8 @@ pub mod objects;
 pub mod peer_server;
 pub mod queues;
 mod read;
+mod retention_floor;
 pub mod schemas;
-pub mod short_delays;
 pub mod topics;
 pub mod transactions;
 pub mod write;
@@ -56,8 +56,8 @@ pub use move_tasks::{MoveTask, MoveTasks};
 pub use queues::message_error::MessageError;
 pub use queues::{Acquire, Message, QueueDescription, QueuePartition, Receiver};
 pub use read::{
-    ConsumeError, Fetched, From, KeyWait, LentBatch, LookupError, NextRead, Reader, RecordCursor,
-    Source, report_corrupt,
+    ConsumeError, Consumption, Delivery, Fetched, From, KeyWait, LEADER_SKEW_MS, LentBatch,
+    LookupError, NextRead, Reader, Receipt, RecordCursor, Source, report_corrupt,
 };
 pub use schemas::Schemas;
 pub use topics::{MoveStatus, PartitionStatus, SqsEntry, SqsStore, TopicDescription};

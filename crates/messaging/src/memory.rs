@@ -54,7 +54,10 @@ impl Messaging {
         self.budgets.converted.clear();
         self.reader.key_indexes.clear();
         self.reader.split_batches.clear();
+        self.reader.cache.clear();
+        self.reader.append_times.clear();
         self.queues.backlogs.drop_cache();
+        self.dead_letters.origins.clear();
         self.node.drop_caches();
     }
 }

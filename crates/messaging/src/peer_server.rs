@@ -9,7 +9,7 @@ use crate::consumers::withheld::FindWithheld;
 use crate::coordinators::announcements::ReadAnnouncements;
 use crate::coordinators::stable_offset::{self, Complete};
 use crate::coordinators::wakeups::ReadWakeups;
-use crate::dead_letters::{chosen, handled, letter_queue};
+use crate::dead_letters::{chosen, handled, letter_queue, sources};
 use crate::groups::requests::{Commit, DescribeGroup, Forget, Leave, PollGroup, Reset};
 use crate::mirrors::{AppendMirrored, DescribeCopy, MoveOffsets};
 use crate::objects::{Growth, Reserve};
@@ -34,19 +34,18 @@ use crate::{Messaging, consumers, kafka_transactions, queues};
 use pilgrimage_cluster::{Body, collect};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::limits;
-use pilgrimage_node::node::rpc::{APPEND_STREAM, Append, Appends, Ask, on, plain, refuse};
+use pilgrimage_node::node::rpc::{APPEND_STREAM, Append, Ask, on, plain, refuse};
 
 /// The response's body, or why the request is malformed. None if the path is not known.
 pub type Served = Option<Result<Body, String>>;
 
 /// The paths of [`serve_streamed`].
-pub const STREAMED: [&str; 8] = [
+pub const STREAMED: [&str; 7] = [
     remote_watch::WATCH,
     APPEND_STREAM,
     forward::PATH,
     streamed_leader::PATH,
     Append::PATH,
-    Appends::PATH,
     AppendIfUnchanged::PATH,
     AppendMirrored::PATH,
 ];
@@ -89,7 +88,6 @@ pub async fn serve_streamed(
     let bytes = read_body(incoming).await?;
     let body = match path {
         Append::PATH => on(bytes, |ask, batches| writer.serve_append(ask, batches)).await,
-        Appends::PATH => on(bytes, |ask, batches| writer.serve_appends(ask, batches)).await,
         AppendMirrored::PATH => on(bytes, |ask, it| messaging.mirrors.serve_append(ask, it)).await,
         _ => on(bytes, |ask, it| writer.serve_append_if_unchanged(ask, it)).await,
     };
@@ -186,8 +184,10 @@ carried!(
     Forget,
     consumers::ListGroups,
     consumers::ListQueues,
+    sources::FindLetterSources,
     queues::Configure => |asked, context| Growth::of_queue(context, &asked.queue, &asked.change.settings),
     queues::SwapSettings,
+    queues::implicit::ReadPresence,
     queues::Reserve,
     queues::Take,
     queues::Acknowledge,
@@ -201,7 +201,6 @@ carried!(
     queues::replay::FindFinishedToken,
     queues::replay::Replay,
     queues::replay::ReportReplays,
-    queues::replay::Rewind,
     queues::DescribeQueue,
     queues::read_settings::ReadSettings,
     queues::read_settings::ReadConfig,
@@ -224,16 +223,17 @@ carried!(
     queues::acknowledge::TryAcknowledge,
     letters::FindUncopied,
     letters::ReportBounds,
-    queues::Needs,
+    queues::unfinished::FindUnfinished,
+    queues::unfinished::Needs,
     queues::backlog::FindUnseen,
     queues::latest::ReadState,
     consumers::queue_health::FindObstacles,
-    consumers::queue_health::IsPolled,
     consumers::queue_health::ReadKeptFor,
     consumers::queue_health::ReadOldestLock,
     queues::latest::ReserveScans,
     queues::background_scans::FindScanPositions,
-    crate::topics::reminders::FindPending,
+    crate::topics::growth::FindOrdered,
+    crate::topics::growth::FindPending,
     queues::foreign_copies::FindRedundant,
     queues::late_deletes::AcknowledgeInTime,
     queues::late_deletes::FindAccepted,
@@ -253,6 +253,7 @@ carried!(
     crate::jobs::requests::ExplainLosses,
     crate::jobs::requests::FindJobs,
     crate::jobs::requests::ReadStack,
+    crate::jobs::requests::RejectJobs,
     crate::jobs::requests::SetTimeouts,
     crate::dead_letters::retry::NoteRetries,
     queues::job_terms::TakeJobs,
@@ -279,3 +280,6 @@ carried!(
     kafka_transactions::requests::ListActive,
     kafka_transactions::requests::Verify,
 );
+
+#[cfg(test)]
+mod tests;

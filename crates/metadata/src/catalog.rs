@@ -119,7 +119,6 @@ impl Catalog {
     }
 
     /// The topics that have an entry of their own.
-    #[doc(hidden)]
     pub fn topics(&self) -> std::collections::BTreeSet<TopicId> {
         let entries = self.under(TOPIC_PREFIX);
         entries.filter_map(|(key, _)| Self::topic_of(key)).collect()

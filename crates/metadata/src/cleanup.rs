@@ -8,7 +8,6 @@ const ENTRY: &str = "cleanup";
 
 impl View {
     /// A topic's cleanup settings. They change only together with its [`TopicEntry`](super::TopicEntry).
-    #[doc(hidden)]
     pub fn cleanup_of(&self, topic: TopicId) -> CleanupSettings {
         let entry = self.catalog.get(&Catalog::topic_key(topic, ENTRY));
         let parsed = entry.and_then(|json| serde_json::from_str(json).ok());

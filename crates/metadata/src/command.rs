@@ -85,8 +85,8 @@ pub enum Command {
         /// When it was asked for.
         at: Timestamp,
     },
-    /// Gives an idempotent producer an identity (PROTOCOL P1): the command's own number, which no
-    /// other command will ever have.
+    /// Gives an idempotent producer an identity (PROTOCOL P1): the command's own number plus those that
+    /// starts have skipped (B5), which no other producer will ever have.
     #[serde(rename = "register_producer/1")]
     RegisterProducer,
     /// A process of a node has started (PROTOCOL N2): fences the one before it, and gives this
@@ -273,7 +273,6 @@ pub struct Registration {
 
 impl Registration {
     /// Which copies the process cannot vouch for.
-    #[doc(hidden)]
     pub fn doubts(&self) -> Doubts {
         Doubts {
             all: self.loss == Loss::All,

@@ -264,6 +264,11 @@ pub(super) fn migrations() -> Migrator {
             "level 9",
             include_str!("../migrations/0011_level_9.sql"),
         ),
+        (
+            12,
+            "level 10",
+            include_str!("../migrations/0012_level_10.sql"),
+        ),
     ];
     Migrator::with_migrations(
         files

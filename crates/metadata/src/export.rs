@@ -47,7 +47,6 @@ impl<'de> Deserialize<'de> for Export {
 impl Store {
     /// The state as this node has applied it. Fails too if that has diverged from the cluster's (PROTOCOL M4).
     #[boxed]
-    #[doc(hidden)]
     pub async fn export(&self) -> Result<Export, Closed> {
         let (progress, state) = self.state().await?;
         match progress.diverged {

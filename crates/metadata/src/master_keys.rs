@@ -22,14 +22,13 @@ pub struct EncryptionError {
 }
 
 impl EncryptionError {
-    #[doc(hidden)]
+    /// An error with this code.
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
         let detail = detail.into();
         Self { code, detail }
     }
 
     /// The keys or the cluster are not in a state that allows this.
-    #[doc(hidden)]
     pub fn conflict(detail: impl Into<String>) -> Self {
         Self::new(Code::Conflict, detail)
     }
@@ -51,7 +50,7 @@ impl MasterKey {
     fn new(secret: [u8; 32]) -> Self {
         let secret = Zeroizing::new(secret);
         let hash = derive(&secret, &[b"pilgrimage/master-id/1"]);
-        let id = hash[..8].iter().map(|byte| format!("{byte:02x}")).collect();
+        let id = hex::encode(&hash[..8]);
         Self { id, secret }
     }
 
@@ -139,7 +138,6 @@ impl MasterKeys {
     }
 
     /// Refuses a key file inside `storage`, where every copy of the data would include it.
-    #[doc(hidden)]
     pub fn check_outside(&self, storage: &Path) -> Result<(), EncryptionError> {
         let file = self.file().and_then(|file| file.canonicalize().ok());
         match file.zip(storage.canonicalize().ok()) {
@@ -154,7 +152,6 @@ impl MasterKeys {
     }
 
     /// The key file, if every local user may read it.
-    #[doc(hidden)]
     pub fn exposed_file(&self) -> Option<&Path> {
         let is_exposed = |file: &&Path| {
             std::fs::metadata(file).is_ok_and(|found| found.permissions().mode() & 0o004 != 0)
@@ -164,7 +161,6 @@ impl MasterKeys {
 
     /// Encrypts `value` under the key with this id, or else the newest, into the JSON string `"ID:BASE64"`.
     /// None if there is no such key.
-    #[doc(hidden)]
     pub fn wrap(&self, id: Option<&str>, value: &[u8], context: &str) -> Option<String> {
         let mut keys = self.keys.iter();
         let key = keys.rfind(|key| id.is_none_or(|id| id == key.id))?;
@@ -175,7 +171,6 @@ impl MasterKeys {
     }
 
     /// The value that [`wrap`](Self::wrap) was given with the same `context`.
-    #[doc(hidden)]
     pub fn open(&self, wrapped: &str, context: &str) -> Option<Zeroizing<Vec<u8>>> {
         let (id, text) = split_wrapped(wrapped)?;
         let key = self.keys.iter().find(|key| key.id == id)?;

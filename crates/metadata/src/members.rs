@@ -99,7 +99,6 @@ pub struct RaftStatus {
 
 impl RaftStatus {
     /// On the leader: whether a member is close enough to the end of the log to get a vote.
-    #[doc(hidden)]
     pub fn is_caught_up(&self, id: NodeId) -> bool {
         self.lag_of(id) <= CAUGHT_UP
     }
@@ -215,7 +214,6 @@ impl Store {
     /// # Errors
     /// See [`MembershipError`].
     #[boxed]
-    #[doc(hidden)]
     pub async fn shrink_log(&self, most: usize) -> Result<(), MembershipError> {
         if self.inner.log.bytes() <= most {
             return Ok(());
@@ -259,39 +257,12 @@ impl Store {
         self.change(ChangeMembers::AddNodes(nodes)).await
     }
 
-    /// Gives learners that have caught up a vote, all of them or none.
-    ///
-    /// # Errors
-    /// See [`MembershipError`].
-    pub async fn promote(
-        &self,
-        ids: impl IntoIterator<Item = NodeId>,
-    ) -> Result<(), MembershipError> {
-        let mut voters = self.leading()?.voters;
-        voters.extend(ids);
-        self.set_voters(voters).await
-    }
-
-    /// Takes voters' votes; they go on as learners. Refused if the voters that are left could not
-    /// decide anything.
-    ///
-    /// # Errors
-    /// See [`MembershipError`].
-    pub async fn demote(
-        &self,
-        ids: impl IntoIterator<Item = NodeId>,
-    ) -> Result<(), MembershipError> {
-        let voters = &self.leading()?.voters - &BTreeSet::from_iter(ids);
-        self.set_voters(voters).await
-    }
-
     /// Makes exactly these members the voters, in one joint change. The other voters go on as learners. Refused
     /// unless the new ones have caught up, and a majority of all responds.
     ///
     /// # Errors
     /// See [`MembershipError`].
     #[boxed]
-    #[doc(hidden)]
     pub async fn set_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), MembershipError> {
         let status = self.leading()?;
         if voters == status.voters {

@@ -1,4 +1,4 @@
-//! What the catalog stores of a topic that is, or was, the mirror of a Kafka topic. From cluster level 9.
+//! What the catalog stores of a topic that is, or was, the mirror of a Kafka topic.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeSet;

@@ -69,7 +69,6 @@ impl Store {
 
     /// As [`apply`](Self::apply), for a command that creates or alters a topic together with its further settings.
     #[boxed]
-    #[doc(hidden)]
     pub async fn apply_with(
         &self,
         command: Command,
@@ -87,7 +86,6 @@ impl Store {
 
     /// As [`apply`](Self::apply), for several changes of one topic. False if the expected catalog entry has changed.
     #[boxed]
-    #[doc(hidden)]
     pub async fn change_topic(&self, change: TopicChange) -> Result<bool, ApplyError> {
         let change = Box::new(change);
         match self
@@ -111,7 +109,6 @@ impl Store {
 
     /// As [`apply`](Self::apply), for the catalog. False if the expected entry has changed.
     #[boxed]
-    #[doc(hidden)]
     pub async fn edit_catalog(&self, edit: CatalogEdit) -> Result<bool, ApplyError> {
         let outcome = self.submit(|id| Proposal::Catalog { id, edit }).await?;
         Ok(matches!(outcome, Outcome::Catalog(true)))
@@ -120,7 +117,6 @@ impl Store {
     /// As [`edit_catalog`](Self::edit_catalog), for the nodes that are held out. They leave their partitions in the
     /// same step.
     #[boxed]
-    #[doc(hidden)]
     pub async fn set_holds(&self, edit: CatalogEdit) -> Result<bool, ApplyError> {
         let outcome = self.submit(|id| Proposal::Holds { id, edit }).await?;
         Ok(matches!(outcome, Outcome::Catalog(true)))
@@ -128,7 +124,6 @@ impl Store {
 
     /// As [`apply`](Self::apply), for a partition's pointer into the object store. False if it was refused.
     #[boxed]
-    #[doc(hidden)]
     pub async fn commit_pointer(&self, commit: Commit) -> Result<bool, ApplyError> {
         let commit = Box::new(commit);
         let outcome = self.submit(|id| Proposal::Tier { id, commit }).await?;
@@ -136,7 +131,6 @@ impl Store {
     }
 
     /// The catalog as this node has applied it.
-    #[doc(hidden)]
     pub fn catalog(&self) -> Arc<Catalog> {
         self.inner.view.borrow().catalog.clone()
     }

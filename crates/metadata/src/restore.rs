@@ -49,7 +49,6 @@ impl Store {
     /// Applies `restore` and purges the log, which no longer leads to the state. This node must be the only voter,
     /// and nothing else may use the store.
     #[boxed]
-    #[doc(hidden)]
     pub async fn restore(&self, restore: Restore) -> Result<(), Box<dyn Error + Send + Sync>> {
         let owner = &self.inner.owner;
         let (progress, mut state) = self.state().await?;

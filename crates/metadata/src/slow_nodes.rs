@@ -30,7 +30,6 @@ impl Catalog {
 
 impl View {
     /// The record of a partition of `topic` with the `held` nodes taken out; none if that changes nothing.
-    #[doc(hidden)]
     pub fn without_held(
         &self,
         topic: TopicId,

@@ -42,7 +42,8 @@ impl Stopped {
         self.database.state.view.catalog.clone()
     }
 
-    /// As [`Store::open_member`].
+    /// Starts Raft. A member that was never part of a cluster waits for [`Store::add_learner`] on the leader, or for
+    /// [`Store::bootstrap`].
     #[boxed]
     pub async fn start(self, options: StoreOptions) -> Result<Store, OpenError> {
         Store::start(&self.path, self.database, options).await

@@ -217,16 +217,6 @@ impl Store {
         Ok(store)
     }
 
-    /// Opens the metadata of a member of a cluster. One that was never part of any waits to be
-    /// added by [`add_learner`](Self::add_learner) on the leader, or for
-    /// [`bootstrap`](Self::bootstrap).
-    ///
-    /// # Errors
-    /// See [`OpenError`].
-    pub async fn open_member(path: &Path, options: StoreOptions) -> Result<Self, OpenError> {
-        Self::open_with(path, database::options(path), options).await
-    }
-
     pub(super) async fn open_with(
         path: &Path,
         sqlite: SqliteConnectOptions,

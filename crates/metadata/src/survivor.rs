@@ -104,12 +104,12 @@ impl Survivor {
         Ok(Self { database, dir })
     }
 
-    #[doc(hidden)]
+    /// Its catalog.
     pub fn catalog(&self) -> &super::Catalog {
         &self.database.state.view.catalog
     }
 
-    #[doc(hidden)]
+    /// Its nodes, topics and partitions.
     pub fn view(&self) -> &super::View {
         &self.database.state.view
     }
@@ -259,7 +259,7 @@ impl Survivor {
         written.map_err(|error| SurvivorError::Write(error.to_string()))
     }
 
-    #[doc(hidden)]
+    /// Its cluster and its node.
     pub fn identity(&self) -> Identity {
         self.database.identity
     }
@@ -292,8 +292,8 @@ impl Survivor {
         Ok(())
     }
 
+    /// Closes its database.
     #[boxed]
-    #[doc(hidden)]
     pub async fn close(self) {
         // Everything is committed: what is left in the write-ahead log is read at the next start.
         self.database.conn.close().await.ok();

@@ -160,13 +160,12 @@ pub struct View {
     pub(super) topics: Arc<Topics>,
     pub(super) nodes: Arc<BTreeMap<NodeId, Arc<NodeEntry>>>,
     pub(super) partitions: Arc<ChunkedMap<Key, Arc<PartitionRecord>>>,
-    #[doc(hidden)]
+    /// The entries that features store beside nodes and topics.
     pub catalog: Arc<Catalog>,
 }
 
 impl View {
     /// A cluster of these nodes that has no topics, for tests.
-    #[doc(hidden)]
     pub fn with_nodes(nodes: impl IntoIterator<Item = NodeEntry>) -> Self {
         let nodes = nodes.into_iter().map(|node| (node.id, Arc::new(node)));
         Self {
@@ -190,14 +189,6 @@ impl View {
     /// All topics, by name.
     pub fn topics(&self) -> impl DoubleEndedIterator<Item = &Arc<TopicEntry>> {
         self.topics.by_name.values()
-    }
-
-    /// The topics whose names come after `name`, in order: the rest of a paged list.
-    pub fn topics_after(
-        &self,
-        name: &TopicName,
-    ) -> impl DoubleEndedIterator<Item = &Arc<TopicEntry>> {
-        self.topics.by_name.values_after(name)
     }
 
     /// Number of topics.
@@ -310,7 +301,6 @@ impl View {
     }
 
     /// The topics that only one of the views has, or whose entry or partition records were replaced.
-    #[doc(hidden)]
     pub fn changed_topics(&self, other: &Self) -> BTreeSet<TopicName> {
         let mut names = BTreeSet::new();
         for (view, other) in [(self, other), (other, self)] {
@@ -321,11 +311,6 @@ impl View {
             names.extend(owners.map(|entry| entry.name.clone()));
         }
         names
-    }
-
-    /// Whether `other` has the very same nodes.
-    pub fn same_nodes(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.nodes, &other.nodes) || self.nodes == other.nodes
     }
 
     /// Whether no command has touched topics, partitions or nodes between this view and `other`.

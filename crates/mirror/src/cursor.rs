@@ -210,7 +210,7 @@ mod tests {
     use super::*;
     use crate::committed::filter;
     use crate::committed::tests::{batch, encode};
-    use pilgrimage_api::v1::MirroredRecordFields;
+    use pilgrimage_api::v1::MirroredRecord;
     use pilgrimage_core::types::Timestamp;
 
     const DAY: Duration = Duration::from_secs(86_400);
@@ -218,16 +218,15 @@ mod tests {
     /// A copy that ends at 7, whose last record is `a` at 5.
     fn copy() -> MirrorPartition {
         let checksum = mirrored_checksum(Timestamp(7), Some(b"a"), Some(b"a"));
-        let mut copy = MirrorPartition::default();
-        copy.last = Some(
-            MirroredRecordFields {
+        MirrorPartition {
+            last: Some(MirroredRecord {
                 offset: 5,
                 checksum,
-            }
-            .into(),
-        );
-        (copy.end, copy.idle_ms) = (7, Some(1000));
-        copy
+            }),
+            end: 7,
+            idle_ms: Some(1000),
+            ..MirrorPartition::default()
+        }
     }
 
     fn origin(offsets: Range<u64>, is_compacted: bool) -> Origin {

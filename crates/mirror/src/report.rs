@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::handover::rules::{reads_at_kafka, share_group, written_since_move};
 use crate::handover::state::connect_topics;
-use crate::rights::missing_rights;
+use crate::rights::OwnRights;
 use crate::survey::{Standing, Survey, Surveyor, origin_of};
 use crate::{Copier, Error, Mode, Patterns, Sides};
 use pilgrimage_api::v1::Mirror;
@@ -125,9 +125,9 @@ impl Sides {
         for mirror in self.client.mirrors().await?.mirrors {
             ordinary.remove(mirror.topic.as_str());
         }
-        let rules = self.client.permissions().await?.rules;
+        let rights = OwnRights::new(self.client.permissions().await?.rules);
         let topics = survey.topics.iter().map(|(name, standing)| {
-            let missing = missing_rights(&rules, name, matches!(standing, Standing::New));
+            let missing = rights.missing(name, matches!(standing, Standing::New));
             let (state, problem) = match standing {
                 Standing::New if name.parse().is_ok_and(|it: TopicName| it.is_internal()) => (
                     TopicState::Stopped,

@@ -1,43 +1,65 @@
 //! Tells from a user's rules which rights a copy would lack here.
 
-use pilgrimage_core::auth::{AclOperation, AclResource, AclRule, Effect};
+use pilgrimage_core::auth::{AclRule, Operation, Quota, Resource, Rights, Subject};
 
-const NEEDED: [(AclOperation, &str); 4] = [
-    (AclOperation::Create, "create"),
-    (AclOperation::Alter, "alter"),
-    (AclOperation::Write, "write"),
-    (AclOperation::Read, "read"),
+const NEEDED: [(Operation, &str); 4] = [
+    (Operation::Create, "create"),
+    (Operation::Alter, "alter"),
+    (Operation::Write, "write"),
+    (Operation::Read, "read"),
 ];
 
-/// Says so if these rules do not let their user copy the topic. An existing mirror needs no `create`.
-pub(crate) fn missing_rights(rules: &[AclRule], topic: &str, is_new: bool) -> Option<String> {
-    let has_rule = |effect, operation| {
-        rules.iter().any(|rule| {
-            let prefix = rule.name.strip_suffix('*');
-            (rule.effect, rule.resource) == (effect, AclResource::Topic)
-                && rule.kafka_operation.is_none()
-                && prefix.map_or(rule.name == topic, |it| topic.starts_with(it))
-                && (rule.operations.iter()).any(|it| [operation, AclOperation::All].contains(it))
-        })
-    };
-    let missing = NEEDED.into_iter().filter(|(operation, _)| {
-        (is_new || *operation != AclOperation::Create)
-            && (!has_rule(Effect::Allow, *operation) || has_rule(Effect::Deny, *operation))
-    });
-    let missing = Vec::from_iter(missing.map(|it| it.1)).join(", ");
-    (!missing.is_empty()).then(|| format!("your user here lacks these rights on it: {missing}"))
+/// The rights of the user that copies.
+pub(crate) struct OwnRights {
+    rights: Rights,
+    user: Subject,
+}
+
+impl OwnRights {
+    /// All of these rules apply to the user, also those of its roles.
+    pub(crate) fn new(rules: Vec<AclRule>) -> Self {
+        let user = Subject {
+            name: "user".into(),
+            roles: Vec::new(),
+            limits: Quota::default(),
+        };
+        let mut rights = Rights::default();
+        for mut rule in rules {
+            rule.principal.clone_from(&user.name);
+            rights.add(&rule);
+        }
+        Self { rights, user }
+    }
+
+    /// Says so if the user may not copy the topic. An existing mirror needs no `create`.
+    pub(crate) fn missing(&self, topic: &str, is_new: bool) -> Option<String> {
+        let topic = Resource::Topic(topic.parse().ok()?);
+        let missing = NEEDED.into_iter().filter(|(operation, _)| {
+            (is_new || *operation != Operation::Create)
+                && !self.rights.allows(&self.user, *operation, &topic)
+        });
+        let missing = Vec::from_iter(missing.map(|it| it.1)).join(", ");
+        (!missing.is_empty()).then(|| format!("your user here lacks these rights on it: {missing}"))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use AclOperation::{All, Alter, Read, Write};
+    use pilgrimage_core::auth::AclOperation::{All, Alter, Read, Write};
+    use pilgrimage_core::auth::{AclResource, Effect};
 
     #[test]
     fn a_right_is_missing_unless_a_rule_for_the_topic_allows_it_and_none_denies_it() {
         let rules = [
             AclRule::new("ada", Effect::Allow, [All], AclResource::Topic, "shop.*"),
-            AclRule::new("ada", Effect::Deny, [Write], AclResource::Topic, "shop.pay"),
+            AclRule::new(
+                "role:shop",
+                Effect::Deny,
+                [Write],
+                AclResource::Topic,
+                "shop.pay",
+            ),
             AclRule::new("ada", Effect::Allow, [All], AclResource::Group, "*"),
             AclRule::new(
                 "ada",
@@ -47,8 +69,9 @@ mod tests {
                 "logs",
             ),
         ];
+        let rights = OwnRights::new(rules.into());
         let missing = |topic, is_new| {
-            let text = missing_rights(&rules, topic, is_new).unwrap_or_default();
+            let text = rights.missing(topic, is_new).unwrap_or_default();
             text.rsplit(": ").next().unwrap().to_owned()
         };
         assert_eq!(missing("shop.payments", true), "");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pilgrimage_core::types::{CleanupPolicy, CleanupSettings, TopicConfigPatch, limits};
+use pilgrimage_core::types::{CleanupPolicy, CleanupSettings, TopicPatch, limits};
 use pilgrimage_kafka::topic_settings;
 use pilgrimage_kafka_client::Config;
 
@@ -32,7 +32,7 @@ const OF_CLUSTER: [&str; 6] = [
 /// The settings of a mirror.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Translated {
-    pub(crate) settings: TopicConfigPatch,
+    pub(crate) settings: TopicPatch,
     /// The configs that are not Kafka's defaults.
     pub(crate) kafka_configs: BTreeMap<String, String>,
     /// How the mirror differs from its origin, a sentence each.
@@ -47,7 +47,7 @@ impl Translated {
         cleanup: CleanupPolicy,
         (retention_ms, retention_bytes): (Option<u64>, Option<u64>),
     ) -> Option<&'static str> {
-        let (origin, settings) = (self.settings.cleanup.cleanup?, &self.settings.settings);
+        let (origin, settings) = (self.settings.cleanup?, &self.settings);
         // The patch of a topic that is only compacted has no retention.
         let is_lower = |here: Option<u64>, there: Option<Option<u64>>| {
             here.is_some_and(|here| there.flatten().is_none_or(|there| here < there))
@@ -69,7 +69,9 @@ impl Translated {
 
     /// None unless the topic is compacted.
     pub(crate) fn tombstone_retention(&self) -> Option<Duration> {
-        let cleanup = CleanupSettings::default().with(&self.settings.cleanup).ok();
+        let cleanup = CleanupSettings::default()
+            .with(&self.settings.cleanup_patch())
+            .ok();
         let compacted = cleanup.filter(|it| it.cleanup.compacts())?;
         Some(Duration::from_millis(compacted.tombstone_retention_ms))
     }
@@ -152,7 +154,7 @@ mod tests {
     fn a_mirror_keeps_at_least_what_kafka_keeps() {
         let defaults = [("retention.ms", "-1"), ("segment.bytes", "5000")];
         let found = translated(&defaults, &[("retention.bytes", "100")]).unwrap();
-        let settings = &found.settings.settings;
+        let settings = &found.settings;
         assert_eq!(
             (settings.retention_ms, settings.retention_bytes),
             (Some(None), Some(Some(5100)))
@@ -161,7 +163,7 @@ mod tests {
         assert_eq!(Vec::from_iter(found.kafka_configs.values()), ["5100"]);
 
         let found = translated(&[("retention.ms", "5")], &[("cleanup.policy", "")]).unwrap();
-        assert_eq!(found.settings.settings.retention_ms, Some(None));
+        assert_eq!(found.settings.retention_ms, Some(None));
         assert!(translated(&[], &[("cleanup.policy", "archive")]).is_err());
         assert!(translated(&[("message.format.version", "0.10.2")], &[]).is_err());
     }
@@ -195,7 +197,7 @@ mod tests {
         let defaults = [("vendor.a", "1"), ("remote.storage.enable", "false")];
         let set = [("vendor.b", "1"), ("min.insync.replicas", "1")];
         let found = translated(&defaults, &set).unwrap();
-        assert_eq!(found.settings, TopicConfigPatch::default());
+        assert_eq!(found.settings, TopicPatch::default());
         let names = found.notes.iter().map(|it| it.split('=').next().unwrap());
         assert_eq!(Vec::from_iter(names), ["vendor.b", "min.insync.replicas"]);
     }

@@ -10,9 +10,7 @@ use uuid::Uuid;
 use crate::cursor::{COPY_AGAIN, Origin};
 use crate::settings::{Translated, translate};
 use crate::{Error, Patterns, Sides};
-use pilgrimage_api::v1::{
-    self, Mirror, MirrorOrigin, MirrorOriginFields, MirrorPartition, NewMirrorFields,
-};
+use pilgrimage_api::v1::{self, Mirror, MirrorOrigin, MirrorPartition, NewMirror};
 use pilgrimage_client::{Client, ClientError};
 use pilgrimage_core::types::{Code, Partition, TopicName, kafka_group_name};
 use pilgrimage_kafka_client::{self as kafka, Admin, Committed, Group, Metadata, Which};
@@ -63,11 +61,10 @@ pub(crate) struct Survey {
 
 pub(crate) fn origin_of(metadata: &Metadata, topic: &kafka::Topic) -> MirrorOrigin {
     let id = Some(topic.id).filter(|it| !it.is_nil());
-    MirrorOriginFields {
+    MirrorOrigin {
         cluster_id: metadata.cluster_id.clone(),
         topic_id: id.map(|it| it.to_string()).unwrap_or_default(),
     }
-    .into()
 }
 
 /// The offsets that a group of the cluster has in a topic, by partition.
@@ -100,10 +97,10 @@ impl Surveyor {
 
     /// Says so if the mirror of a surveyed topic removes records that Kafka keeps.
     pub(crate) async fn keeps_less(&self, topic: &TopicName) -> Result<Option<String>, Error> {
-        let here = self.client.topic_details(topic).await?;
-        let retention = (here.topic.retention_ms, here.topic.retention_bytes);
+        let here = self.client.topic(topic).await?;
+        let retention = (here.retention_ms, here.retention_bytes);
         let origin = self.configs.get(topic.as_str());
-        let setting = origin.and_then(|it| it.1.kept_longer_than(here.cleanup.cleanup, retention));
+        let setting = origin.and_then(|it| it.1.kept_longer_than(here.cleanup, retention));
         Ok(setting.map(|setting| {
             format!(
                 "its {setting} here removes records that Kafka's configs now keep: change it with `pilgrimage topic \
@@ -249,15 +246,15 @@ impl Surveyor {
             };
             let topic = metadata.topics.get(name).filter(|_| !is_complete)?;
             let (translated, name) = (self.configs.get(name)?.1.clone(), name.clone());
-            let mut wanted = NewMirrorFields {
+            let mut wanted = NewMirror {
                 origin: origin_of(metadata, topic),
                 settings: translated.settings,
                 kafka_configs: translated.kafka_configs,
             };
-            wanted.settings.settings.partitions = Some(topic.leaders.len() as u32);
+            wanted.settings.partitions = Some(topic.leaders.len() as u32);
             let parsed: TopicName = name.parse().ok()?;
             Some(async move {
-                let standing = match self.client.put_mirror(&parsed, &wanted.into()).await {
+                let standing = match self.client.put_mirror(&parsed, &wanted).await {
                     Ok(mirror) if mirror.moved_at.is_some() => Standing::Moved(mirror.into()),
                     Ok(mirror) => self.standing(metadata, &name, topic, Some(mirror)),
                     Err(error) => Error::from(error).into(),

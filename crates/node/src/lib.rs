@@ -12,4 +12,5 @@ pub mod partition;
 pub mod read_memory;
 pub mod replica;
 pub mod shutdown;
+mod space;
 pub mod tier;

@@ -133,7 +133,7 @@ impl Subscriptions {
                     stored.owner = Some(owner);
                 }
                 let secrets = self.load_secrets(catalog, stored)?;
-                stored.set_secrets(catalog, secrets)
+                stored.set_secrets(secrets)
             };
             self.change_subscription(&definition.name, update).await?;
             return Ok(None);

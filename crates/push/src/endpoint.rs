@@ -21,7 +21,7 @@ use crate::webhook::settings::extra_headers;
 use crate::webhook::signature::{Signatures, SigningKey};
 use crate::webhook::standing::{Lane, Standing};
 use crate::webhook::target::Target;
-use pilgrimage_api::v1::{DeliveryAttempt, DeliveryAttemptFields, HEADER_SUBSCRIPTION};
+use pilgrimage_api::v1::{DeliveryAttempt, HEADER_SUBSCRIPTION};
 use pilgrimage_core::record::TRACEPARENT;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Secret, Timestamp};
@@ -213,7 +213,7 @@ impl<'a> Request<'a> {
         };
         let messages = self.delivery.messages.iter().map(|it| &it.message);
         let first = messages.clone().next();
-        DeliveryAttempt::from(DeliveryAttemptFields {
+        DeliveryAttempt {
             timestamp: self.at.0,
             id: self.id,
             topic: first.map(|message| message.topic.to_string()),
@@ -226,7 +226,7 @@ impl<'a> Request<'a> {
             status,
             error,
             duration_ms: self.began.elapsed().as_millis() as u64,
-        })
+        }
     }
 }
 

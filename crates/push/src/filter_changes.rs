@@ -8,12 +8,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::operations::conflict;
 use crate::webhook::conditions::Conditions;
-use crate::webhook::secrets::{self, Secrets};
+use crate::webhook::secrets::Secrets;
 use crate::{Definition, Definitions, PutSubscription, SubscriptionError, Subscriptions};
-use pilgrimage_api::v1::SubscriptionFilter;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Code};
-use pilgrimage_messaging::definitions::{Owned, Refused};
+use pilgrimage_core::types::Code;
+use pilgrimage_messaging::definitions::Owned;
 use pilgrimage_messaging::queues::routing::{LogEnds, Span};
 
 /// The most replaced filters of a subscription, and the most log ends of all of them together.
@@ -59,10 +58,6 @@ impl Subscriptions {
         if old == new {
             return Ok(FilterChange::default());
         }
-        if !catalog.allows(Capability::FilterHistory) {
-            self.check_nothing_pending(before, &new.filter).await?;
-            return Ok(FilterChange::default());
-        }
         // In a topic that is new to the subscription, the new filter applies to all records.
         let topics = match request.patch.topics {
             Some(_) => &before.settings.topics & &draft.settings.topics,
@@ -80,29 +75,6 @@ impl Subscriptions {
         let finished = timeout(PRUNE_TIMEOUT, finished).await.ok();
         let finished = finished.and_then(|it| it.ok()).unwrap_or_default();
         Ok(FilterChange { ends, finished })
-    }
-
-    /// Refuses a filter that could exclude pending records, at a cluster level that cannot keep the old one.
-    async fn check_nothing_pending(&self, of: Definition, new: &SubscriptionFilter) -> Result<()> {
-        if secrets::is_empty(new) {
-            return Ok(());
-        }
-        let status = self.subscription_statuses(vec![of], false).await.pop();
-        let is_idle = status.and_then(|it| it.queue).is_some_and(|queue| {
-            queue.partitions.iter().all(|at| {
-                let counts = &at.standing.counts;
-                let pending = at.unseen() + counts.in_flight + counts.waiting + counts.delayed;
-                at.end.is_some() && pending == 0
-            })
-        });
-        if is_idle {
-            return Ok(());
-        }
-        let refusal = Capability::FilterHistory.refusal("keeping the old one for them");
-        let detail = format!(
-            "the new filter could drop pending records, because {refusal}, or wait until they are sent"
-        );
-        Err(Refused::new("filter", Code::Conflict, detail).into())
     }
 
     /// Brings the earlier filters in line with a changed definition, whose filter was `previous`.
@@ -159,13 +131,13 @@ impl Subscriptions {
             }
         }
         // The runner keeps even pruned filters until it gets a new revision.
-        let changed = self.change_subscription(&of.name, |catalog, stored| {
+        let changed = self.change_subscription(&of.name, |_, stored| {
             if stored.revision != of.revision {
                 return Err(conflict(
                     "the subscription was changed meanwhile: try again",
                 ));
             }
-            stored.set_secrets(catalog, secrets.clone())
+            stored.set_secrets(secrets.clone())
         });
         let changed = [changed.await?];
         // This request makes the runner's node catch up.
@@ -201,7 +173,7 @@ impl Subscriptions {
         let stored = self.definitions.put(|catalog| {
             let mut stored = Definition::existing(catalog, &of.name)?;
             if stored.revision == of.revision {
-                stored.set_secrets(catalog, secrets.clone())?;
+                stored.set_secrets(secrets.clone())?;
             }
             Ok(stored)
         });

@@ -1,21 +1,25 @@
 //! Connects subscriptions to the router, which applies their filters before their queues see a record.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::{Definition, Endpoint, Subscriptions};
-use pilgrimage_core::types::{Capability, GroupName, NodeId};
+use pilgrimage_core::tuning;
+use pilgrimage_core::types::{GroupName, NodeId};
 use pilgrimage_messaging::queues::feed::Feed;
 use pilgrimage_messaging::queues::routing::{Excluded, Route, Subscriber};
 use pilgrimage_node::node::rpc::ask;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a paused subscription finishes the records that its filter excludes.
+const PAUSED_SKIP_MS: usize = 30_000;
 
-/// Returns what the filters of these queues' subscriptions exclude. From cluster level 5.
+/// Returns what the filters of these queues' subscriptions exclude.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindExcluded(Vec<GroupName>);
 
@@ -33,6 +37,24 @@ impl Subscriptions {
             limits_keys,
         );
         feed.with_route(self.route_of(of, endpoint))
+    }
+
+    /// Keeps applying the filter of a paused subscription, so that retention does not wait for the records that it
+    /// excludes. It returns only if there is no filter to apply.
+    pub(crate) async fn skip_while_paused(self: &Arc<Self>, of: &Arc<Definition>) {
+        let endpoint = Endpoint::new(self, of).ok();
+        let Some(mut route) = endpoint.and_then(|it| self.route_of(of, &it)) else {
+            return;
+        };
+        let interval = tuning::chosen("paused_skip_ms", PAUSED_SKIP_MS);
+        loop {
+            sleep(Duration::from_millis(interval as u64)).await;
+            // The backlog would tell an owner who has lost access which records match.
+            let is_permitted = self.check_permitted(of).is_ok();
+            if is_permitted && let Err(error) = route.skip_excluded(&self.queues).await {
+                tracing::debug!(subscription = %of.name, %error, "cannot skip excluded records");
+            }
+        }
     }
 
     /// None if the subscription needs every record.
@@ -53,9 +75,6 @@ impl Subscriptions {
 
     /// The excluded records that the queues still count. Those of a node that does not respond are missing.
     pub(crate) async fn excluded(&self, by_node: BTreeMap<NodeId, Vec<GroupName>>) -> Excluded {
-        if !self.node.allows(Capability::FilteredQueues) {
-            return Excluded::new();
-        }
         let each = by_node.into_iter().map(|(node, queues)| async move {
             let request = FindExcluded(queues);
             if node == self.node.id() {

@@ -50,7 +50,7 @@ use crate::webhook::sender::Outcome;
 use crate::webhook::sender::Sender;
 pub use crate::webhook::settings::Settings;
 use pilgrimage_core::auth::AuthError;
-use pilgrimage_core::types::{Code, InvalidName, LevelTooLow};
+use pilgrimage_core::types::{Code, InvalidName};
 use pilgrimage_messaging::Reader;
 use pilgrimage_messaging::auth::Access;
 use pilgrimage_messaging::budget::Lanes;
@@ -148,11 +148,5 @@ impl From<CatalogError> for SubscriptionError {
 impl From<InvalidName> for SubscriptionError {
     fn from(error: InvalidName) -> Self {
         Self::Failed(Code::InvalidName, error.to_string())
-    }
-}
-
-impl From<LevelTooLow> for SubscriptionError {
-    fn from(refusal: LevelTooLow) -> Self {
-        Self::Failed(Code::Conflict, refusal.to_string())
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::Subscriptions;
 use crate::pending::Pending;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicId};
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId};
 use pilgrimage_node::node::rpc::ask;
 
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,7 +23,7 @@ pub(crate) type Place = (TopicId, Partition, Offset);
 pub(crate) type OpenRecords = BTreeMap<GroupName, BTreeSet<Place>>;
 
 /// Returns which of the records are in open requests, once the attempts of all ended requests are stored. The response
-/// lacks the queues for which the node cannot tell. From cluster level 7.
+/// lacks the queues for which the node cannot tell.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindOpen {
     queues: Vec<GroupName>,
@@ -100,9 +100,6 @@ impl Subscriptions {
             let request = FindOpen { queues, records };
             if node == self.node.id() {
                 return Some(self.open_records_here(request).await);
-            }
-            if !self.node.allows(Capability::OpenRequests) {
-                return None;
             }
             let response = self.node.peering().ask(node, &request, &[]);
             Some(timeout(PEER_TIMEOUT, response).await.ok()?.ok()?.0)

@@ -2,7 +2,8 @@
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
 mod dry_run;
-mod levels;
+mod losses;
+mod start;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use super::store::Definition;
 use super::{Endpoint, SubscriptionError, SubscriptionStatus, Subscriptions};
 use crate::filter_changes::FilterChange;
 use crate::pending::Delivery;
+use crate::warnings;
 use crate::webhook::conditions::Conditions;
 use crate::webhook::secrets::Secrets;
 use crate::webhook::sender::{parse_url, shown};
@@ -27,11 +29,10 @@ use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::record::seal::random;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{
-    Capability, Code, GroupName, Offset, Partition, Secret, Timestamp, TopicName,
-};
+use pilgrimage_core::types::{Code, GroupName, Offset, Partition, Secret, Timestamp, TopicName};
 use pilgrimage_engine::group::REDRIVE;
 use pilgrimage_messaging::auth::Authenticated;
+use pilgrimage_messaging::dead_letters::{Portion, RedrivenPortion};
 use pilgrimage_messaging::definitions::{Owned, Protected, Refused, authorize};
 use pilgrimage_messaging::gate::Metering;
 use pilgrimage_messaging::{DEAD_LETTER_HEADERS, From as Start, GroupError, Page, QueueMessages};
@@ -53,6 +54,8 @@ pub struct PutSubscription {
     pub start: Option<Start>,
     /// Whether an existing subscription is an error.
     pub only_create: bool,
+    /// Whether it may drop conditions of the filter, and topics with undelivered records.
+    pub force: bool,
 }
 
 pub(crate) fn invalid(detail: impl Into<String>) -> SubscriptionError {
@@ -71,7 +74,10 @@ fn blank(name: &GroupName, now: Timestamp) -> Result<(Definition, Secrets)> {
         name: name.clone(),
         queue: name.backing_queue(u64::from_le_bytes(random()))?,
         revision: Uuid::nil(),
-        settings: Settings::default(),
+        settings: Settings {
+            stable_ids: true,
+            ..Settings::default()
+        },
         shown_url: String::new(),
         header_count: 0,
         owner: None,
@@ -114,6 +120,7 @@ impl Subscriptions {
         // The limit on earlier filters can be checked only now.
         self.patched(user, request, &self.node.store().catalog(), &change)?;
         let before = Definition::find(&catalog, &request.name)?;
+        self.require_start(request, before.as_ref(), &draft).await?;
         let (queue, topics) = (&draft.queue, &draft.settings.topics);
         if before
             .as_ref()
@@ -122,6 +129,9 @@ impl Subscriptions {
             self.queues
                 .check_topic_change(queue, topics, draft.start.0)
                 .await?;
+            if !request.force {
+                self.queues.check_removal(queue, topics).await?;
+            }
         }
         Ok((before, draft, change))
     }
@@ -162,7 +172,7 @@ impl Subscriptions {
             created.map_err(GroupError::from)?;
         }
         self.coordinators.groups_topic().await?;
-        let change_warning = self.change_warning(request, before.as_ref(), &draft).await;
+        let change_warning = warnings::change_warning(request, before.as_ref(), &draft);
         let is_new = AtomicBool::new(false);
         let stored = self.definitions.put(|catalog| {
             let (mut definition, creates) = self.patched(user, request, catalog, &change)?;
@@ -235,7 +245,6 @@ impl Subscriptions {
                 return Err(Refused::new(field, Code::Conflict, detail).into());
             }
         }
-        levels::check_settings(catalog, &settings, patch)?;
         if definition
             .dead_letter_topic()
             .is_some_and(|own| settings.topics.contains(&own))
@@ -251,7 +260,9 @@ impl Subscriptions {
         definition.settings = settings;
         let previous = secrets.clone();
         patch_secrets(&mut secrets, patch)?;
-        levels::check_event_types(catalog, &secrets.event_types)?;
+        if !request.force {
+            losses::check_conditions(&previous.filter, &secrets.filter)?;
+        }
         if !is_new && !is_same(secrets.signing.expose(), previous.signing.expose()) {
             let detail = "secret is not the subscription's current one: change it with rotate-secret, which keeps the old one \
                  valid for a while";
@@ -261,7 +272,7 @@ impl Subscriptions {
             definition.note_changes(&previous, &secrets, now)?;
         }
         self.keep_replaced_filter(&definition, &mut secrets, previous.conditions(), change)?;
-        definition.set_secrets(catalog, secrets)?;
+        definition.set_secrets(secrets)?;
         definition.audit(user);
         Ok((definition, is_new))
     }
@@ -435,16 +446,15 @@ impl Subscriptions {
             definition.audit(user);
             let mut secrets = self.load_secrets(catalog, definition)?;
             let (now, expiry) = (self.node.now(), definition.previous_secret_expires_at);
-            let may_keep_earlier = catalog.allows(Capability::WebhookSecrets);
             match overlap {
                 0 => secrets.revoke(secret.clone()),
                 // A retry must not use up the overlaps.
                 _ if is_same(secret.expose(), secrets.signing.expose()) => return Ok(()),
-                _ => secrets.rotate(secret.clone(), expiry, now, may_keep_earlier)?,
+                _ => secrets.rotate(secret.clone(), expiry, now)?,
             }
             let expires_at = Timestamp(now.0 + i64::from(overlap));
             definition.previous_secret_expires_at = (overlap != 0).then_some(expires_at);
-            definition.set_secrets(catalog, secrets)
+            definition.set_secrets(secrets)
         });
         let definition = changed.await?;
         Ok((self.status_of(user, definition).await?, secret))
@@ -579,7 +589,8 @@ impl Subscriptions {
         user: Option<&Authenticated>,
         name: &GroupName,
         max: usize,
-    ) -> Result<usize> {
+        portion: Portion,
+    ) -> Result<RedrivenPortion> {
         let definition = self.definition(user, Operation::Describe, name).await?;
         definition.check_managing(user, Operation::Alter)?;
         definition.audit(user);
@@ -590,13 +601,15 @@ impl Subscriptions {
                     .await?;
             }
         }
-        self.settle_before_redrive(&Arc::new(definition.clone()), max)
-            .await;
+        if !matches!(portion, Portion::Next(_)) {
+            self.settle_before_redrive(&Arc::new(definition.clone()), max)
+                .await;
+        }
         let is_own = |topic: &TopicName| topics.contains(topic);
         let permit = Authenticated::redrive_permit(user, is_own);
         match self
             .dead_letters
-            .redrive(&definition.queue, max, &permit)
+            .redrive(&definition.queue, max, portion, &permit)
             .await
         {
             Err(GroupError::Topic(TopicError::NotFound(topic))) if !is_own(&topic) => {
@@ -613,6 +626,13 @@ impl Subscriptions {
 fn patch_secrets(secrets: &mut Secrets, patch: &SubscriptionPatch) -> Result<()> {
     if Conditions::are_in(patch) {
         let conditions = secrets.conditions().with(patch);
+        // One that is stored already stays valid.
+        if conditions.filter.text.as_deref() == Some("")
+            && secrets.filter.text.as_deref() != Some("")
+        {
+            let why = "the filter's text is empty; give it a value, or leave it out to send records regardless of it";
+            return Err(Refused::new("filter", Code::InvalidSettings, why).into());
+        }
         conditions.compile()?;
         (secrets.filter, secrets.event_types) = (conditions.filter, conditions.event_types);
     }

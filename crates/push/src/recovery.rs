@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::Subscriptions;
-use pilgrimage_core::types::{Capability, GroupName};
+use pilgrimage_core::types::GroupName;
 use pilgrimage_messaging::coordinators::runner_of;
 use pilgrimage_node::node::rpc::ask;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Tells the runner of this queue that its endpoint is up. From cluster level 5.
+/// Tells the runner of this queue that its endpoint is up.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct EndOutage(GroupName);
 
@@ -27,10 +27,10 @@ impl Subscriptions {
         );
         match runner {
             Some(node) if node == self.node.id() => self.end_outage_here(&request),
-            Some(node) if self.node.allows(Capability::ConsumerWaits) => {
+            Some(node) => {
                 let _ = timeout(PEER_TIMEOUT, self.node.peering().ask(node, &request, &[])).await;
             }
-            _ => {}
+            None => {}
         }
     }
 

@@ -11,9 +11,7 @@ use pilgrimage_api::v1::DeliveryAttempt;
 use pilgrimage_core::auth::Operation;
 use pilgrimage_core::record::{Lineage, RedrivenCopy, StoredRecord};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{
-    Capability, Code, GroupName, Offset, Partition, Timestamp, TopicName,
-};
+use pilgrimage_core::types::{Code, GroupName, Offset, Partition, Timestamp, TopicName};
 use pilgrimage_engine::queue::Position;
 use pilgrimage_messaging::auth::Authenticated;
 use pilgrimage_messaging::definitions::Owned;
@@ -27,9 +25,6 @@ impl Subscriptions {
         let definition = self.definition(user, Operation::Describe, name).await?;
         definition.check_managing(user, Operation::Alter)?;
         definition.audit(user);
-        self.node
-            .require(Capability::DeliveryHistory, "sending again")
-            .await?;
         Ok(definition)
     }
 

@@ -13,7 +13,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Subscriptions;
 use super::store::{Definition, Outage, PAUSED_AS_DOWN, PAUSED_AS_GONE};
-use crate::warnings::above_retention;
 use crate::webhook::conditions::EventTypes;
 use pilgrimage_api::v1::{DeliveryAttempt, SubscriptionFilter};
 use pilgrimage_core::health::{ConsumerKind, HealthState, Sample};
@@ -235,11 +234,7 @@ impl Subscriptions {
         if of.paused.is_some() {
             sample.states.push(HealthState::Paused);
         } else if status.activity.is_probing && has_records {
-            let kept = self.queues.topic_above_retention(partitions);
-            let kept = timeout(DESCRIBE_TIMEOUT, kept).await.unwrap_or_default();
-            let warnings = [kept.map(above_retention), status.activity.warning];
-            let warnings = warnings.into_iter().flatten();
-            sample.failure_warning = warnings.reduce(|all, next| format!("{all}; {next}"));
+            sample.failure_warning = status.activity.warning;
             sample.states.push(HealthState::Failing);
         } else if status.queue.is_none() {
             sample.states.push(HealthState::Unknown);

@@ -10,10 +10,10 @@ use uuid::Uuid;
 use super::{SubscriptionError, Subscriptions};
 use crate::webhook::secrets;
 use crate::webhook::secrets::Secrets;
-use crate::webhook::sender::{parse_url, shown};
+use crate::webhook::sender::parse_url;
 use crate::webhook::settings::Settings;
 use pilgrimage_core::types::memory::cost;
-use pilgrimage_core::types::{Capability, Code, GroupName, Timestamp, TopicName, limits};
+use pilgrimage_core::types::{Code, GroupName, Timestamp, TopicName, limits};
 use pilgrimage_engine::queue;
 use pilgrimage_messaging::From as Start;
 use pilgrimage_messaging::auth::Owner;
@@ -52,16 +52,16 @@ pub struct Definition {
     /// Changes with every write, except one that records an outage or one that prunes the earlier filters.
     pub revision: Uuid,
     pub settings: Settings,
-    /// The URL's scheme, host and port; without [`Capability::WebhookSecrets`] also its path.
+    /// The URL's scheme, host and port. One that was stored at cluster level 2 has its path too, until it is sealed again.
     pub(super) shown_url: String,
     pub header_count: u32,
     pub owner: Option<Owner>,
     /// Why it is paused, if it is.
     pub paused: Option<String>,
-    /// Whether the endpoint was last found to be down. Older binaries ignore it.
+    /// Whether the endpoint was last found to be down.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_down: bool,
-    /// For at least how long its requests have failed. Older binaries ignore this field and the next four too.
+    /// For at least how long its requests have failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) down_ms: Option<u64>,
     /// The end of the endpoint's last long `Retry-After`.
@@ -171,18 +171,9 @@ impl Definition {
         Ok(())
     }
 
-    pub(super) fn set_secrets(
-        &mut self,
-        catalog: &Catalog,
-        mut secrets: Secrets,
-    ) -> Result<(), SubscriptionError> {
+    pub(super) fn set_secrets(&mut self, secrets: Secrets) -> Result<(), SubscriptionError> {
         let url = parse_url(&secrets.url)?;
-        let is_sealed = catalog.allows(Capability::WebhookSecrets);
-        (self.shown_url, self.settings.filter) = match is_sealed {
-            // Where release 6db1ad5 reads them.
-            false => (shown(&url), std::mem::take(&mut secrets.filter)),
-            true => (origin_of(&url), Default::default()),
-        };
+        (self.shown_url, self.settings.filter) = (origin_of(&url), Default::default());
         self.header_count = secrets.headers.len() as u32;
         self.secrets = Protected::new(secrets);
         Ok(())
@@ -209,8 +200,7 @@ impl Definition {
     pub(super) fn exposes_secrets(&self, catalog: &Catalog) -> bool {
         let has_path = 3 < self.shown_url.matches('/').count() || !self.shown_url.ends_with('/');
         let has_filter = !secrets::is_empty(&self.settings.filter);
-        self.secrets.is_exposed(catalog)
-            || (catalog.allows(Capability::WebhookSecrets) && (has_path || has_filter))
+        self.secrets.is_exposed(catalog) || has_path || has_filter
     }
 
     /// The runner decides on backoff and on dead letters, so that a restart or a pause costs no record its life.

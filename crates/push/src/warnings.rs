@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use crate::webhook::conditions::dropped;
 use crate::webhook::pacing::uses_attempt_while_probing;
-use crate::{Activity, Definition, PutSubscription, Subscriptions};
-use pilgrimage_core::types::{Timestamp, TopicName};
+use crate::{Activity, Definition, PutSubscription};
+use pilgrimage_core::types::Timestamp;
 use pilgrimage_messaging::From as Start;
 
 const EXCLUDED_RECORDS_CANCEL: &str = "latest_per_key applies before the filter: a record that the filter excludes \
@@ -17,65 +16,35 @@ const START_HAS_NO_EFFECT: &str = "start has no effect, because it applies only 
 /// A shorter wait for the node's share is not reported.
 const BRIEF_WAIT: Duration = Duration::from_secs(1);
 
-/// For a subscription whose endpoint is down.
-pub(crate) fn above_retention(topic: TopicName) -> String {
-    format!(
-        "its undelivered records keep topic {topic} above its retention, which pause_after or give_up_after would bound"
-    )
-}
-
-impl Subscriptions {
-    /// The warning for a request that changes the definition `before` to `after`.
-    pub(crate) async fn change_warning(
-        &self,
-        request: &PutSubscription,
-        before: Option<&Definition>,
-        after: &Definition,
-    ) -> Option<String> {
-        let mut warnings = Vec::new();
-        if let Some((before, filter)) = before.zip(request.patch.filter.as_ref())
-            && let Ok(old) = self.load_secrets(&self.node.store().catalog(), before)
-            && let Some(conditions) = dropped(&old.filter, filter)
-        {
-            warnings.push(format!(
-                "the new filter replaces the whole old one, and drops these conditions: {conditions}"
-            ));
-        }
-        if request.start.is_none() && after.start.0 == Start::Earliest {
-            let mut added = after.settings.topics.clone();
-            added.retain(|topic| before.is_none_or(|it| !it.settings.topics.contains(topic)));
-            let stored = self.consumers.stored_offsets(&added).await;
-            if stored != 0 {
-                warnings.push(format!(
-                    "the subscription also sends the history of its new topics, up to {stored} records; start=latest \
-                     would send only new ones, and a pause stops it"
-                ));
-            }
-        }
-        // A deployment may repeat `latest` with each PUT, and expects nothing of it.
-        if let Some(before) = before
-            && after.settings.topics.is_subset(&before.settings.topics)
-            && (request.start)
-                .is_some_and(|it| (it, before.start.0) != (Start::Latest, Start::Latest))
-        {
-            warnings.push(START_HAS_NO_EFFECT.to_owned());
-        }
-        // A filter of only a key excludes all or none of a key's records.
-        let splits_keys = request.patch.filter.as_ref().is_some_and(|filter| {
-            let lists = [
-                &filter.header,
-                &filter.json,
-                &filter.any_header,
-                &filter.any_json,
-            ];
-            filter.text.is_some() || lists.iter().any(|it| !it.is_empty())
-        });
-        let types = request.patch.event_types.as_deref().unwrap_or_default();
-        if (splits_keys || !types.is_empty()) && after.settings.latest_per_key {
-            warnings.push(EXCLUDED_RECORDS_CANCEL.to_owned());
-        }
-        (!warnings.is_empty()).then(|| warnings.join("; "))
+/// The warning for a request that changes the definition `before` to `after`.
+pub(crate) fn change_warning(
+    request: &PutSubscription,
+    before: Option<&Definition>,
+    after: &Definition,
+) -> Option<String> {
+    let mut warnings = Vec::new();
+    // A deployment may repeat `latest` with each PUT, and expects nothing of it.
+    if let Some(before) = before
+        && after.settings.topics.is_subset(&before.settings.topics)
+        && (request.start).is_some_and(|it| (it, before.start.0) != (Start::Latest, Start::Latest))
+    {
+        warnings.push(START_HAS_NO_EFFECT.to_owned());
     }
+    // A filter of only a key excludes all or none of a key's records.
+    let splits_keys = request.patch.filter.as_ref().is_some_and(|filter| {
+        let lists = [
+            &filter.header,
+            &filter.json,
+            &filter.any_header,
+            &filter.any_json,
+        ];
+        filter.text.is_some() || lists.iter().any(|it| !it.is_empty())
+    });
+    let types = request.patch.event_types.as_deref().unwrap_or_default();
+    if (splits_keys || !types.is_empty()) && after.settings.latest_per_key {
+        warnings.push(EXCLUDED_RECORDS_CANCEL.to_owned());
+    }
+    (!warnings.is_empty()).then(|| warnings.join("; "))
 }
 
 impl Activity {

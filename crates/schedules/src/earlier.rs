@@ -4,10 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::store::Definition;
 use super::{Result, ScheduleError};
-use crate::timetable::{GRACE_MS, Timing};
-use pilgrimage_api::v1::MissedTimes;
-use pilgrimage_core::types::{Capability, Code, Timestamp};
-use pilgrimage_metadata::Catalog;
+use crate::timetable::Timing;
+use pilgrimage_core::types::{Code, Timestamp};
 
 /// The most earlier timings of a schedule.
 const EARLIER_TIMINGS: usize = 32;
@@ -32,7 +30,6 @@ impl Definition {
     /// The earlier timings if the present one ends `now`. The times up to `through` are known to be done.
     pub(super) fn end_timing(
         &self,
-        catalog: &Catalog,
         through: Timestamp,
         now: Timestamp,
     ) -> Result<Vec<EarlierTiming>> {
@@ -44,19 +41,6 @@ impl Definition {
         }));
         end_by(&mut earlier, now);
         earlier.retain(|it| it.first_unwritten(through).is_some());
-        if !catalog.allows(Capability::EarlierTimings) {
-            let first = earlier.first().and_then(|it| it.first_unwritten(through));
-            let missed = first.filter(|time| time.0 + GRACE_MS < now.0);
-            if let Some(time) = missed.filter(|_| self.missed != MissedTimes::Skip) {
-                let detail = format!(
-                    "the record of {} is not written yet, and {}, or first set missed to skip",
-                    time.rfc3339(),
-                    Capability::EarlierTimings.refusal("keeping it across this change")
-                );
-                return Err(ScheduleError::Failed(Code::Conflict, detail));
-            }
-            earlier.clear();
-        }
         if EARLIER_TIMINGS < earlier.len() {
             let detail = format!(
                 "the schedule has unwritten times from {EARLIER_TIMINGS} earlier timings: let it write them, or \

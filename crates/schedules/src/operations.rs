@@ -16,13 +16,13 @@ use super::{Result, ScheduleError, Schedules};
 use crate::timetable::Timing;
 use pilgrimage_api::v1::parse::canonical_record;
 use pilgrimage_api::v1::{
-    MissedTimes, SCHEDULE_MANUAL, SCHEDULE_NAME, SCHEDULE_TIME, Schedule, ScheduleFields,
-    ScheduleList, ScheduleListFields, ScheduleProblemFields, ScheduleSettings, ScheduleState,
+    MissedTimes, SCHEDULE_MANUAL, SCHEDULE_NAME, SCHEDULE_TIME, Schedule, ScheduleList,
+    ScheduleProblem, ScheduleSettings, ScheduleState,
 };
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::{TraceContext, hash_key};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Code, GroupName, Timestamp};
+use pilgrimage_core::types::{Code, GroupName, Timestamp};
 use pilgrimage_messaging::auth::Authenticated;
 use pilgrimage_messaging::coordinators::runner_of;
 use pilgrimage_messaging::definitions::{Owned, Protected, Refused, authorize};
@@ -159,8 +159,6 @@ impl UserSchedules<'_> {
         catalog: &Catalog,
         through: Timestamp,
     ) -> Result<Definition> {
-        let allowed = catalog.require(Capability::Schedules, "a schedule");
-        allowed.map_err(|it| ScheduleError::Failed(Code::Conflict, it.to_string()))?;
         let (mut new, now) = (draft.clone(), self.schedules.node.now());
         new.since = Some(now);
         match Definition::find(catalog, &draft.name)? {
@@ -170,7 +168,7 @@ impl UserSchedules<'_> {
                 if old.since.is_none() || old.timing == new.timing {
                     (new.since, new.earlier) = (old.since, old.earlier);
                 } else {
-                    new.earlier = old.end_timing(catalog, through, now)?;
+                    new.earlier = old.end_timing(through, now)?;
                 }
             }
             None => Definition::check_count(catalog)?,
@@ -192,10 +190,10 @@ impl UserSchedules<'_> {
         let (all, next_page_token) = Definition::page(&catalog, self.user, page, |_| true)?;
         let each = Vec::from_iter(all.into_iter().map(|it| self.description(it, deadline)));
         let described: Vec<_> = stream::iter(each).buffered(AT_ONCE).collect().await;
-        Ok(ScheduleList::from(ScheduleListFields {
+        Ok(ScheduleList {
             schedules: described.into_iter().collect::<Result<_>>()?,
             next_page_token,
-        }))
+        })
     }
 
     /// Pauses or resumes a schedule. The times in between are not due, and unwritten earlier ones only with `missed: all`.
@@ -216,7 +214,7 @@ impl UserSchedules<'_> {
             definition.audit(self.user);
             let now = self.schedules.node.now();
             if keeps_times(&definition) {
-                definition.earlier = definition.end_timing(catalog, through, now)?;
+                definition.earlier = definition.end_timing(through, now)?;
             } else if is_paused {
                 definition.earlier.clear();
             } else {
@@ -335,7 +333,7 @@ impl UserSchedules<'_> {
             } else {
                 code.meaning().to_owned()
             };
-            ScheduleProblemFields { code, detail }.into()
+            ScheduleProblem { code, detail }
         });
         let record = may_change.then(|| of.record_json(schedules)).transpose()?;
         let from = node
@@ -348,7 +346,7 @@ impl UserSchedules<'_> {
             Timing::EveryMs(ms) => (None, None, Some(ms as u64)),
             Timing::Cron { expression, zone } => (Some(expression), Some(zone), None),
         };
-        Ok(Schedule::from(ScheduleFields {
+        Ok(Schedule {
             name: of.name.to_string(),
             state: match (of.since, progress, &error) {
                 (None, ..) => ScheduleState::Paused,
@@ -374,7 +372,7 @@ impl UserSchedules<'_> {
             may_change,
             may_run: may_change && self.may(Operation::Write, Resource::Topic(of.topic)),
             may_delete,
-        }))
+        })
     }
 
     fn may(&self, operation: Operation, resource: Resource) -> bool {

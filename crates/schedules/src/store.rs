@@ -38,7 +38,7 @@ pub(super) struct Definition {
     pub(super) created_at: Timestamp,
     /// `timing` applies to later times: it was created, resumed or given its timing then. None while it is paused.
     pub(super) since: Option<Timestamp>,
-    /// The timings before `since` that may have unwritten times, oldest first. From cluster level 6.
+    /// The timings before `since` that may have unwritten times, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) earlier: Vec<EarlierTiming>,
     /// The JSON of the record to produce.

@@ -51,11 +51,6 @@ impl Compiled {
         }
     }
 
-    /// Whether release 6db1ad5 cannot compile the schema.
-    pub(crate) fn needs_level_3(&self) -> bool {
-        !self.flaws().is_empty() || matches!(self, Self::Json(schema) if schema.has_new_patterns())
-    }
-
     /// The text to store. It is the same for schemas that are equal once parsed, and parses to this schema.
     pub fn text(&self, normalize: bool) -> String {
         match self {

@@ -62,7 +62,7 @@ impl RegistryError {
     /// The node found nothing, and has no controller to confirm that.
     pub const UNCONFIRMED: u32 = 50301;
 
-    #[doc(hidden)]
+    /// An error with one of the registry's codes.
     pub fn new(error_code: u32, message: impl Into<String>) -> Self {
         let message = message.into();
         Self {

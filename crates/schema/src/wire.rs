@@ -121,7 +121,7 @@ pub fn encode(id: u32, schema: &Compiled, json: &[u8]) -> Result<Vec<u8>, Violat
     Ok(data)
 }
 
-/// As [`encode`], for a value from cluster level 3 on. Under an Avro `bytes` schema of release 6db1ad5, [`encode`]
+/// As [`encode`], for a value. Under an Avro `bytes` schema of release 6db1ad5, [`encode`]
 /// writes a length as that release did, so that a key keeps its bytes. A value need not.
 pub fn encode_value(id: u32, schema: &Compiled, json: &[u8]) -> Result<Vec<u8>, Violation> {
     let mut data = encode(id, schema, json)?;

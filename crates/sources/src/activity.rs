@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
-use pilgrimage_api::v1::{SourceRefusal, SourceRefusalFields};
+use pilgrimage_api::v1::SourceRefusal;
 use pilgrimage_core::types::{Code, Timestamp};
 
 const REFUSALS: usize = 20;
@@ -25,12 +25,12 @@ pub(crate) fn refusal(
         let kept = text.char_indices().take_while(|(at, _)| *at < DETAIL_BYTES);
         kept.map(|(_, it)| it).collect()
     };
-    SourceRefusal::from(SourceRefusalFields {
+    SourceRefusal {
         timestamp: now.0,
         code,
         detail: cut(detail),
         event_id: event_id.map(cut),
-    })
+    }
 }
 
 /// The refusal of a verified event.
@@ -51,7 +51,7 @@ pub(crate) struct Activity {
     pub(crate) refusals: Vec<SourceRefusal>,
     /// The last refusal of a verified event. Wrong signatures do not displace it.
     loss: Option<SourceRefusal>,
-    /// When the present secrets last verified a request. Older nodes send neither this nor the following fields.
+    /// When the present secrets last verified a request.
     #[serde(default)]
     pub(crate) verified_at: Option<Timestamp>,
     /// The unverified requests since then.

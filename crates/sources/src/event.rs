@@ -3,14 +3,15 @@
 use bytes::Bytes;
 use http::HeaderMap;
 use percent_encoding::percent_decode_str;
-use ring::digest::{Context, Digest, SHA256, digest};
+use ring::digest::{Context, SHA256, digest};
 use serde::de::IgnoredAny;
 
 use crate::settings::{Settings, WHOLE_BODY};
 use crate::signature::header;
 use pilgrimage_api::v1::SourceScheme;
 use pilgrimage_core::record::{
-    Format, REPLACEMENT_ESCAPE, Record, check_json, hash_key, replace_half_surrogates,
+    Format, REPLACEMENT_ESCAPE, Record, check_json, hash_key, is_json_document,
+    replace_half_surrogates,
 };
 use pilgrimage_render::json_at;
 
@@ -127,10 +128,6 @@ impl BodyOutline {
     }
 }
 
-fn hex(sum: Digest) -> String {
-    Vec::from_iter(sum.as_ref().iter().map(|it| format!("{it:02x}"))).concat()
-}
-
 pub(crate) fn header_of<'a>(record: &'a Record, name: &str) -> Option<&'a [u8]> {
     let found = record.headers.iter().find(|(it, _)| it == name);
     found.map(|(_, value)| &value[..])
@@ -165,7 +162,7 @@ fn record_of(source: &str, settings: &Settings, headers: &HeaderMap, body: &Byte
         .as_deref()
         .map_or(event_type, field);
     let id = match settings.id_from.as_deref() {
-        Some(WHOLE_BODY) => Some(hex(digest(&SHA256, body))),
+        Some(WHOLE_BODY) => Some(hex::encode(digest(&SHA256, body))),
         from => from.map_or(id, field),
     };
     let content_type = in_header(&["content-type"]);
@@ -202,7 +199,15 @@ impl Event {
     ) -> Self {
         let mut record = record_of(source, settings, headers, body);
         let content_type = header(headers, &["content-type"]).unwrap_or_default();
-        record.format = format_of(content_type, std::str::from_utf8(body).ok());
+        let text = std::str::from_utf8(body).ok();
+        // This is what `curl -d` says of any body, and a webhook would pass it on.
+        if content_type == "application/x-www-form-urlencoded" && text.is_some_and(is_json_document)
+        {
+            record.headers.retain(|(name, _)| name != "content-type");
+            record.format = Format::Json;
+        } else {
+            record.format = format_of(content_type, text);
+        }
         let identity = Identity::of(&record, settings);
         Self { record, identity }
     }
@@ -226,7 +231,7 @@ impl Event {
         let Self { mut record, .. } = Self::new(source, settings, headers, &body.into());
         if settings.id_from.as_deref() == Some(WHOLE_BODY) {
             record.headers.retain(|(name, _)| name != "event-id");
-            record = record.with_header("event-id", hex(sum));
+            record = record.with_header("event-id", hex::encode(sum));
         }
         let hash = sum.as_ref().first_chunk().copied().unwrap_or_default();
         let identity = Identity::with_body(&record, settings, &|_| hash);
@@ -457,6 +462,16 @@ mod tests {
             let record = event("s", "stripe", "content-type: application/json", body).record;
             record.check(1024).unwrap();
             assert_eq!((record.format, record.key), (format, None));
+        }
+    }
+
+    #[test]
+    fn json_that_is_sent_as_a_form_is_json() {
+        let form = "content-type: application/x-www-form-urlencoded";
+        for (body, format) in [(r#"{"a":1}"#, Format::Json), ("a=1", Format::Text)] {
+            let record = event("s", "stripe", form, body.as_bytes()).record;
+            let has_type = record.headers.iter().any(|it| it.0 == "content-type");
+            assert_eq!((record.format, has_type), (format, format == Format::Text));
         }
     }
 

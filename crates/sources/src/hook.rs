@@ -20,7 +20,7 @@ use crate::{Result, SourceError, Sources};
 use pilgrimage_api::v1::SourceScheme;
 use pilgrimage_core::auth::{AuthError, Operation};
 use pilgrimage_core::telemetry::SOURCE_REQUESTS;
-use pilgrimage_core::types::{Capability, Code, Outcome, limits};
+use pilgrimage_core::types::{Code, Outcome, limits};
 use pilgrimage_messaging::budget::Share;
 use pilgrimage_messaging::gate::{Ending, Gate, Metering};
 use pilgrimage_metadata::data_keys::STATE;
@@ -329,13 +329,11 @@ impl Hook<'_> {
     }
 
     async fn refuse(&self, event: &Event, code: Code, detail: &str) {
-        if let Some(stored) = self.count_loss(event, code, detail) {
-            let _ = timeout(KEEP_TIMEOUT, stored).await;
-        }
+        let _ = timeout(KEEP_TIMEOUT, self.count_loss(event, code, detail)).await;
     }
 
     /// Counts the refusal of a verified event, and begins to store its id.
-    fn count_loss(&self, event: &Event, code: Code, detail: &str) -> Option<oneshot::Receiver<()>> {
+    fn count_loss(&self, event: &Event, code: Code, detail: &str) -> oneshot::Receiver<()> {
         let node = &self.sources.node;
         let detail = match code {
             // Their causes can name files, and go only to the node's log.
@@ -350,11 +348,9 @@ impl Hook<'_> {
             refusal.detail = code.meaning().into();
         }
         let key = event.identity.map(event_key);
-        node.allows(Capability::SourceEvents).then(|| {
-            self.sources
-                .refused
-                .keep(self.source.definition.id, RefusedEvent { refusal, key })
-        })
+        self.sources
+            .refused
+            .keep(self.source.definition.id, RefusedEvent { refusal, key })
     }
 }
 
@@ -366,7 +362,7 @@ impl Drop for Hook<'_> {
                 Code::RequestTimeout,
                 "the connection was closed during the write, by the sender or at the node's connection limit",
             );
-            self.count_loss(event, error.code(), &error.to_string());
+            drop(self.count_loss(event, error.code(), &error.to_string()));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The ids of events, in an internal topic that is searched through the key index. From cluster level 8.
+//! The ids of events, in an internal topic that is searched through the key index.
 //!
 //! Idempotency keys settle concurrent requests, but other traffic can push them out within minutes. This topic needs
 //! no memory for an id. The requests of a node share their lookups and their appends.

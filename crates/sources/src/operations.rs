@@ -6,12 +6,10 @@ use crate::settings::{Invalid, Settings};
 use crate::signature::Keys;
 use crate::store::{self, Definition};
 use crate::{HOOKS, Result, SourceError, Sources};
-use pilgrimage_api::v1::{
-    DryRunResult, Source, SourceFields, SourceList, SourceListFields, SourceSettings,
-};
+use pilgrimage_api::v1::{DryRunResult, Source, SourceList, SourceSettings};
 use pilgrimage_core::auth::{AuthError, Operation, Resource};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Code, GroupName, Timestamp, TopicName};
+use pilgrimage_core::types::{Code, GroupName, Timestamp, TopicName};
 use pilgrimage_messaging::Page;
 use pilgrimage_messaging::auth::Authenticated;
 use pilgrimage_messaging::definitions::{Owned, Protected, authorize};
@@ -114,16 +112,6 @@ impl UserSources<'_> {
             None => old.ok_or(Invalid::missing("topic"))?.topic.clone(),
         };
         let settings = Settings::changed(old.map(|it| &it.settings), given)?;
-        for (setting, value) in [
-            ("id_from", &settings.id_from),
-            ("event_type_from", &settings.event_type_from),
-        ] {
-            if value.is_some() {
-                catalog
-                    .require(Capability::SourceEvents, setting)
-                    .map_err(|it| SourceError::Failed(Code::Conflict, it.to_string()))?;
-            }
-        }
         if let Some(old) = old.filter(|it| it.topic != topic) {
             self.check_move(old, given)?;
         }
@@ -135,15 +123,13 @@ impl UserSources<'_> {
         };
         Keys::new(settings.verify, &secrets)?;
         let (owner, now) = (self.user.map(|user| user.to_owner(name, None)), node.now());
-        let former = old
-            .filter(|_| catalog.allows(Capability::SourceEvents))
-            .map(|old| {
-                let (before, after) = (
-                    Reading::new(&old.topic, &old.settings),
-                    Reading::new(&topic, &settings),
-                );
-                former::after_change(&old.former, before, &after, now)
-            });
+        let former = old.map(|old| {
+            let (before, after) = (
+                Reading::new(&old.topic, &old.settings),
+                Reading::new(&topic, &settings),
+            );
+            former::after_change(&old.former, before, &after, now)
+        });
         Ok(Definition {
             name: name.clone(),
             id: old.map_or(id, |it| it.id),
@@ -172,10 +158,10 @@ impl UserSources<'_> {
         let (activities, missing) = self.sources.activity(&all, false).await;
         let each = all.into_iter().zip(activities);
         let each = each.map(|(of, activity)| self.description(of, activity, missing.clone()));
-        Ok(SourceList::from(SourceListFields {
+        Ok(SourceList {
             sources: each.collect(),
             next_page_token,
-        }))
+        })
     }
 
     #[boxed]
@@ -269,7 +255,7 @@ impl UserSources<'_> {
             refusal.event_id.take_if(|_| !may_change);
             refusal.detail = shown(refusal.code, &refusal.detail);
         }
-        Source::from(SourceFields {
+        Source {
             name: of.name.to_string(),
             topic: of.topic.to_string(),
             verify: of.settings.verify,
@@ -294,14 +280,12 @@ impl UserSources<'_> {
             recent_refusals: activity.refusals,
             refused_events,
             missing,
-        })
+        }
     }
 }
 
 fn check_new(catalog: &Catalog, name: &GroupName) -> Result<()> {
     Definition::check_name(name)?;
-    let allowed = catalog.require(Capability::Sources, "a source");
-    allowed.map_err(|it| SourceError::Failed(Code::Conflict, it.to_string()))?;
     Definition::check_count(catalog)
 }
 

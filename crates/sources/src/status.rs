@@ -64,7 +64,6 @@ impl Sources {
         let (view, mut requests) = (self.node.view(), Vec::new());
         for node in view.nodes() {
             let peer = node.id;
-            // Only a stored source shows that the cluster level allows the request.
             if !of.is_empty() && node.status.is_live() && peer != self.node.id() {
                 requests.push(async move {
                     (

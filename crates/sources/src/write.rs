@@ -18,7 +18,7 @@ use crate::{Result, SourceError, Sources};
 use pilgrimage_core::record::seal::random;
 use pilgrimage_core::record::{Record, StoredRecord, partition_for_key};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, FetchPosition, Partition, Timestamp};
+use pilgrimage_core::types::{FetchPosition, Partition, Timestamp};
 use pilgrimage_messaging::{From, Once, Placed, Produce};
 use pilgrimage_node::node::Topic;
 
@@ -80,8 +80,7 @@ impl<'a> EventWrite<'a> {
         let (sources, identity) = (self.sources, self.event.identity);
         // A provider must not bring a deleted topic back.
         let topic = sources.node.existing_topic(&self.of.topic).await?;
-        let lasting = identity.filter(|_| sources.node.allows(Capability::SourceEvents));
-        let key = lasting.map(|it| ids::entry_key(topic.entry.id, &ids::event_key(it)));
+        let key = identity.map(|it| ids::entry_key(topic.entry.id, &ids::event_key(it)));
         let mut found = None;
         if let Some(key) = key.as_deref().filter(|_| !self.is_looked_up) {
             match self.look_up(key).await? {

@@ -8,7 +8,6 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use crate::protocol::error::{Kind, Result};
-use pilgrimage_core::auth::directory::hex;
 use pilgrimage_core::types::Timestamp;
 
 const MAX_SKEW_MS: u64 = 15 * 60_000;
@@ -106,7 +105,7 @@ impl<'a> Signature<'a> {
             .name("sqs")
             .time(self.time.into());
         // Given the body itself, the library could log it.
-        let body = SignableBody::Precomputed(hex(&Sha256::digest(body)));
+        let body = SignableBody::Precomputed(hex::encode(Sha256::digest(body)));
         let signable = SignableRequest::new(
             request.method.as_str(),
             request.uri.path_and_query()?.as_str(),

@@ -39,7 +39,6 @@ impl PartitionLog {
     ///
     /// # Errors
     /// When the disk fails.
-    #[doc(hidden)]
     pub fn bound_index(&mut self) -> Result<(), StorageError> {
         if self.charge_index() {
             self.check_poison()?;

@@ -41,9 +41,7 @@ impl PartitionLog {
         }
     }
 
-    /// Lets append times return to the present after a clock was ahead. Binaries below cluster level 4 take such
-    /// a log for corrupt.
-    #[doc(hidden)]
+    /// Lets append times return to the present after a clock was ahead. The caller must trust the present time.
     pub fn let_times_fall(&mut self, may_fall: bool) {
         self.times_may_fall = may_fall;
     }
@@ -51,14 +49,12 @@ impl PartitionLog {
 
 impl LogReader {
     /// The time of the last append, if it is known.
-    #[doc(hidden)]
     pub fn last_append_time(&self) -> Option<Timestamp> {
         let last = Timestamp(self.shared.last_append.load(Ordering::Relaxed));
         Some(last).filter(|time| 0 < time.0)
     }
 
     /// The time from which retention counts for the oldest records; none without records.
-    #[doc(hidden)]
     pub fn oldest_segment_time(&self) -> Option<Timestamp> {
         let (start, segments) = (self.log_start(), self.shared.segments.load());
         match segments.iter().find(|segment| start < segment.base) {

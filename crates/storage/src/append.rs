@@ -10,7 +10,7 @@ use super::disk::{DiskFile, OpenMode, create_dirs};
 use super::error::{AppendError, Attempt, StorageError};
 use super::index::Entry;
 use super::log::{Active, Durable, LONG_AGO, LogOptions, PartitionLog, remove_if_there};
-use super::segment::{FIRST, Points4k, Segment, SegmentHeader};
+use super::segment::{FIRST, Place, Points4k, Segment, SegmentHeader};
 use super::walk::Expect;
 use pilgrimage_core::record::{Assignment, BatchError, Header, Mark, assign};
 use pilgrimage_core::types::{LeaderEpoch, Timestamp};
@@ -55,7 +55,6 @@ impl PartitionLog {
     }
 
     /// As [`append`](Self::append), and leaves the batches with the caller as they are stored.
-    #[doc(hidden)]
     pub fn append_in_place(
         &mut self,
         batches: &mut [BytesMut],
@@ -252,7 +251,7 @@ impl PartitionLog {
                 .map_err(Failure::Refused)?,
         };
         let end = active.len;
-        reserve(file.as_ref(), &mut active, end, &self.options);
+        reserve(file.as_ref(), &mut active, end, &self.options, self.place());
         self.stage_write(slices);
         if !self.defer_write(&active.segment, slices, position) {
             let deferred = active.segment.deferred();
@@ -467,13 +466,22 @@ fn check_form(bytes: &[u8]) -> Result<Option<Mark>, BatchError> {
 
 /// Reserves the space of `active` up to `end`, and some more. Only makes writing faster, so a
 /// full disk is left for the write itself to find.
-pub(super) fn reserve(file: &dyn DiskFile, active: &mut Active, end: u64, options: &LogOptions) {
+pub(super) fn reserve(
+    file: &dyn DiskFile,
+    active: &mut Active,
+    end: u64,
+    options: &LogOptions,
+    place: &Place,
+) {
     if end <= active.allocated {
         return;
     }
     let most = options.allowed_excess().map_or(ALLOCATE_MAX, |it| it / 2);
+    // Near a full disk, a large step would take the space with which workers finish their messages.
+    let space = place.disk.space(&place.dir);
+    let spare = space.map_or(ALLOCATE_MAX, |(free, _)| free / 64);
     active.step = (active.step * 2)
-        .min(most)
+        .min(most.min(spare))
         .clamp(ALLOCATE_MIN, ALLOCATE_MAX);
     let want = (end + active.step).min(options.segment_limit()).max(end);
     if file.allocate(want).is_ok() {

@@ -1,7 +1,6 @@
 //! Counts what the logs of a node remember for deduplication, and keeps their pages on disk (PROTOCOL P8).
 
 use std::collections::BTreeMap;
-use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -30,9 +29,8 @@ pub struct DeduplicationMemory {
     transactions: Gauge,
     pub(super) capacity: Capacity,
     pages: KeyPages,
-    clock: AssertUnwindSafe<Box<dyn Fn() -> Timestamp + Send + Sync>>,
-    jumps: AssertUnwindSafe<OnceLock<Box<dyn Fn() -> Jumps + Send + Sync>>>,
-    extends_snapshots: AssertUnwindSafe<OnceLock<Box<dyn Fn() -> bool + Send + Sync>>>,
+    clock: Box<dyn Fn() -> Timestamp + Send + Sync>,
+    jumps: OnceLock<Box<dyn Fn() -> Jumps + Send + Sync>>,
     next_number: AtomicU64,
     counts: Mutex<Counts>,
 }
@@ -81,9 +79,8 @@ impl DeduplicationMemory {
             available: bytes.into(),
             transactions: Gauge::new(bytes),
             capacity,
-            clock: AssertUnwindSafe(Box::new(clock)),
-            jumps: AssertUnwindSafe(OnceLock::new()),
-            extends_snapshots: AssertUnwindSafe(OnceLock::new()),
+            clock: Box::new(clock),
+            jumps: OnceLock::new(),
             next_number: AtomicU64::new(0),
             counts: Mutex::default(),
         })
@@ -91,18 +88,6 @@ impl DeduplicationMemory {
 
     fn counts(&self) -> MutexGuard<'_, Counts> {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Lets logs write extended snapshots whenever the cluster level `allows` it. Only the first call counts.
-    pub fn extend_snapshots_if(&self, allows: impl Fn() -> bool + Send + Sync + 'static) {
-        self.extends_snapshots.0.get_or_init(|| Box::new(allows));
-    }
-
-    pub(super) fn extends_snapshots(&self) -> bool {
-        self.extends_snapshots
-            .0
-            .get()
-            .is_some_and(|allows| allows())
     }
 
     /// See [`Capacity::idle_id_bytes`].
@@ -122,12 +107,12 @@ impl DeduplicationMemory {
 
     /// The time by which entries count as young.
     pub fn now(&self) -> Timestamp {
-        (self.clock.0)()
+        (self.clock)()
     }
 
     /// Lets logs tell how old their entries are after that time has jumped. Only the first call counts.
     pub fn follow_jumps(&self, jumps: impl Fn() -> Jumps + Send + Sync + 'static) {
-        self.jumps.0.get_or_init(|| Box::new(jumps));
+        self.jumps.get_or_init(|| Box::new(jumps));
     }
 
     /// What is protected now, in a log whose oldest open transaction starts there.
@@ -135,7 +120,7 @@ impl DeduplicationMemory {
         Protection {
             // In this order, so that the jumps include the one that led to the time.
             now: self.now(),
-            jumps: self.jumps.0.get().map(|jumps| jumps()).unwrap_or_default(),
+            jumps: self.jumps.get().map(|jumps| jumps()).unwrap_or_default(),
             open_transaction,
         }
     }

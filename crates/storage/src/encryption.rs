@@ -34,7 +34,6 @@ pub trait KeySource: Send + Sync {
 
 impl PartitionLog {
     /// Lets this log's readers decrypt. Only the first call counts.
-    #[doc(hidden)]
     pub fn set_key_source(&mut self, source: Arc<dyn KeySource>) {
         let _ = self.shared.key_source.set(source);
     }
@@ -42,7 +41,6 @@ impl PartitionLog {
 
 impl ReadError {
     /// Whether the read failed for want of a data key, which says nothing about the disk.
-    #[doc(hidden)]
     pub fn lacks_key(&self) -> bool {
         matches!(self, Self::Io(StorageError::Io { source, .. })
             if source.get_ref().is_some_and(|cause| cause.is::<KeyError>()))
@@ -51,14 +49,12 @@ impl ReadError {
 
 impl LogReader {
     /// The source of data keys, if new records must be encrypted.
-    #[doc(hidden)]
     pub fn encrypting(&self) -> Option<&dyn KeySource> {
         let source = self.shared.key_source.get()?;
         source.is_enabled().then_some(&**source)
     }
 
     /// See [`KeySource::pending_key`].
-    #[doc(hidden)]
     pub fn pending_key(&self) -> Option<BoxFuture<'static, ()>> {
         self.shared.key_source.get()?.pending_key(self.topic_id())
     }
@@ -71,7 +67,6 @@ impl LogReader {
     }
 
     /// Encrypts for this log under the newest data key.
-    #[doc(hidden)]
     pub fn encryptor(&self) -> Result<Encryptor, KeyError> {
         let (key, place) = (self.data_key(None)?, &self.shared.place);
         Ok(Encryptor::new(&key, place.topic_id, place.partition))
@@ -86,7 +81,6 @@ impl LogReader {
     }
 
     /// Stored batches as readers get them.
-    #[doc(hidden)]
     pub fn decrypt(&self, batches: Bytes) -> Result<Bytes, ReadError> {
         cipher::decrypt(batches, |id| self.data_key(Some(id))).map_err(|error| match error {
             DecryptError::Corrupt(offset) => ReadError::Corrupt { offset },
@@ -103,7 +97,6 @@ impl LogReader {
 
     /// The offset of the first stored batch that is encrypted, or else the log's end. Encryption is never
     /// switched off, so it is found by bisection. Blocking.
-    #[doc(hidden)]
     pub fn encrypted_from(&self) -> Result<Offset, ReadError> {
         self.attempt(|| {
             let (place, end) = (&self.shared.place, self.log_end());

@@ -4,9 +4,13 @@
 //! within a log, so two segments that begin in the same epoch tell everything between, and a
 //! change is found by bisection. Nothing of it is stored apart from the segments, so nothing can contradict the log.
 
-use super::error::{Attempt, StorageError};
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::error::{Attempt, ReadError, StorageError};
 use super::index::Entry;
 use super::log::PartitionLog;
+use super::reader::LogReader;
 use super::segment::{FIRST, Place, Segment};
 use super::walk::{Expect, Walk};
 use pilgrimage_core::record::Header;
@@ -114,6 +118,78 @@ impl PartitionLog {
             epochs.push((last, self.log_end()));
         }
         Ok(epochs)
+    }
+}
+
+/// The answers of [`LogReader::end_of_epoch`] that a log remembers.
+const REMEMBERED_ENDS: usize = 8;
+
+/// Epochs, each with an offset below which no record has a later one. The newest answer comes last.
+#[derive(Default)]
+pub(super) struct KnownEnds(Mutex<VecDeque<(LeaderEpoch, Offset)>>);
+
+impl KnownEnds {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<(LeaderEpoch, Offset)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl LogReader {
+    /// Whether it is known without a read that no record below `offset` has a later epoch than this.
+    pub fn is_within_epoch(&self, epoch: LeaderEpoch, offset: Offset) -> bool {
+        let covers = |(known, end): &(LeaderEpoch, Offset)| *known <= epoch && offset <= *end;
+        offset <= self.log_start() || self.shared.known_ends.lock().iter().any(covers)
+    }
+
+    /// The offset of the first committed record with a later epoch than this, if there is one. Blocking.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn end_of_epoch(&self, epoch: LeaderEpoch) -> Result<Option<Offset>, ReadError> {
+        let committed = self.high_watermark();
+        let later = self.first_batch_where(|header| epoch < header.leader_epoch)?;
+        let end = later.map(|header| header.base_offset.max(self.log_start()));
+        let end = end.filter(|end| *end < committed);
+        let mut known = self.shared.known_ends.lock();
+        known.retain(|(other, _)| *other != epoch);
+        if known.len() == REMEMBERED_ENDS {
+            known.pop_front();
+        }
+        known.push_back((epoch, end.unwrap_or(committed)));
+        Ok(end)
+    }
+
+    /// The epoch of the first batch that ends after `offset`, if there is one. Blocking.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn epoch_at(&self, offset: Offset) -> Result<Option<LeaderEpoch>, ReadError> {
+        let batch = self.first_batch_where(|header| offset < header.end_offset())?;
+        Ok(batch.map(|header| header.leader_epoch))
+    }
+
+    /// As [`first_where`], in the whole log.
+    fn first_batch_where(
+        &self,
+        holds: impl Fn(&Header) -> bool,
+    ) -> Result<Option<Header>, ReadError> {
+        self.attempt(|| {
+            let (place, segments) = (&self.shared.place, self.shared.segments.load_full());
+            let (mut low, mut high) = (0, segments.len());
+            while low < high {
+                let middle = low.midpoint(high);
+                match batch_from(place, &segments[middle], FIRST, segments[middle].base)? {
+                    Some((_, first)) if !holds(&first) => low = middle + 1,
+                    _ => high = middle,
+                }
+            }
+            for segment in &segments[low.saturating_sub(1)..] {
+                if let Some((_, header)) = first_where(place, segment, &holds)? {
+                    return Ok(Some(header));
+                }
+            }
+            Ok(None)
+        })
     }
 }
 

@@ -96,7 +96,6 @@ impl FileCache {
     }
 
     /// Gives the indexes their part of a memory limit.
-    #[doc(hidden)]
     #[must_use]
     pub fn within(mut self, plan: MemoryPlan) -> Self {
         self.active_indexes = plan
@@ -110,13 +109,11 @@ impl FileCache {
     }
 
     /// The memory of the indexes of active segments; none without a memory limit.
-    #[doc(hidden)]
     pub fn active_indexes(&self) -> Option<Gauge> {
         self.active_indexes.as_deref().cloned()
     }
 
     /// Has the logs keep their idempotency keys and producers within this memory.
-    #[doc(hidden)]
     #[must_use]
     pub fn deduplicating_in(mut self, memory: Option<Arc<DeduplicationMemory>>) -> Self {
         self.deduplication = memory;
@@ -132,14 +129,14 @@ impl FileCache {
     }
 
     /// Drops the indexes and markers, which are read again when they are needed.
-    #[doc(hidden)]
     pub fn drop_caches(&self) {
         self.indexes.clear();
         self.markers.clear();
     }
 
     /// Files that are kept open now.
-    pub fn open_files(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn open_files(&self) -> usize {
         self.open.len()
     }
 

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
-use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
 use foldhash::fast::RandomState;
@@ -30,9 +29,8 @@ const GROUPS: u64 = 4096;
 #[derive(Default)]
 pub struct KnownKeys {
     sent: Mutex<Ring>,
-    /// Fingerprints that come from an encrypted log are masked. The source is only read, and the released type is
-    /// unwind safe.
-    key_source: Option<AssertUnwindSafe<Arc<dyn KeySource>>>,
+    /// Fingerprints that come from an encrypted log are masked.
+    key_source: Option<Arc<dyn KeySource>>,
 }
 
 /// A key in a topic.
@@ -138,10 +136,10 @@ impl Meter for KnownKeys {
 }
 
 impl KnownKeys {
-    #[doc(hidden)]
+    /// An empty set that also compares the fingerprints of encrypted logs.
     pub fn with_key_source(source: Arc<dyn KeySource>) -> Self {
         Self {
-            key_source: Some(AssertUnwindSafe(source)),
+            key_source: Some(source),
             ..Self::default()
         }
     }

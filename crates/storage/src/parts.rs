@@ -70,7 +70,6 @@ impl LogReader {
     }
 
     /// The same without regard to Kafka transactions, which may stay open for an hour.
-    #[doc(hidden)]
     pub fn end_before_open_parts(&self) -> Offset {
         // In this order: a part is noted before the high watermark passes it.
         let committed = self.high_watermark();

@@ -17,7 +17,7 @@ use pilgrimage_core::types::Offset;
 
 /// The first four bytes of a file: `PLP` and the format version.
 const MAGIC: [u8; 4] = *b"PLP\x01";
-/// The same if it has an overflow section. From cluster level 9.
+/// The same if it has an overflow section.
 const EXTENDED_MAGIC: [u8; 4] = *b"PLP\x02";
 /// Bytes before the state.
 const FILE_HEADER: usize = 40;
@@ -167,9 +167,9 @@ impl Place {
         )
     }
 
+    /// The overflow of a snapshot is bounded by a node's memory, so a log outside a node writes none.
     pub(super) fn extends_snapshots(&self) -> bool {
-        let memory = self.files.deduplication.as_ref();
-        memory.is_some_and(|it| it.extends_snapshots())
+        self.files.deduplication.is_some()
     }
 
     /// Whether the segment's snapshot may have left out entries that a retry still needs, so that only earlier segments

@@ -118,7 +118,6 @@ impl PartitionLog {
     }
 
     /// Whether [`producers`](Self::producers) returns without reading the log.
-    #[doc(hidden)]
     pub fn has_producers_loaded(&self) -> bool {
         self.marks
             .state
@@ -127,7 +126,6 @@ impl PartitionLog {
     }
 
     /// See [`memory::shrink`].
-    #[doc(hidden)]
     pub fn shrink_producers(&mut self, bytes: usize) {
         if let Some(state) = &mut self.marks.state {
             memory::shrink(state, bytes);
@@ -135,7 +133,6 @@ impl PartitionLog {
     }
 
     /// See [`memory::expire_cold`].
-    #[doc(hidden)]
     pub fn expire_producers(&mut self) {
         if let Some(state) = &mut self.marks.state {
             memory::expire_cold(state);

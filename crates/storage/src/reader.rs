@@ -11,6 +11,7 @@ use super::active_index::IndexCharge;
 use super::compaction::StateFile;
 use super::disk::read_readable;
 use super::encryption::KeySource;
+use super::epochs::KnownEnds;
 use super::error::{Attempt, ReadError};
 use super::index::{self, Entry};
 use super::parts::OpenParts;
@@ -34,6 +35,7 @@ pub(super) struct Shared {
     /// The append time of the last batch.
     pub(super) last_append: AtomicI64,
     pub(super) parts: OpenParts,
+    pub(super) known_ends: KnownEnds,
     pub(super) index_charge: Option<IndexCharge>,
     pub(super) transactions: Transactions,
     pub(super) compaction: StateFile,
@@ -66,6 +68,7 @@ impl Shared {
             log_end: AtomicU64::new(log_end.0),
             last_append: AtomicI64::new(0),
             parts: OpenParts::default(),
+            known_ends: KnownEnds::default(),
             compaction: StateFile::default(),
             segments: ArcSwap::from_pointee(segments),
             version: AtomicU64::new(0),
@@ -234,11 +237,15 @@ impl LogReader {
     }
 
     /// Identifies the segment that has `offset`, within this process. Compaction and repair give it a new id.
-    #[doc(hidden)]
     pub fn segment_id(&self, offset: Offset) -> Option<u64> {
         let segments = self.shared.segments.load();
         let next = segments.partition_point(|segment| segment.base <= offset);
         Some(segments.get(next.checked_sub(1)?)?.id.0)
+    }
+
+    /// A number that rises whenever the log is truncated.
+    pub fn truncations(&self) -> u64 {
+        self.shared.cuts.load(Ordering::SeqCst)
     }
 
     /// Sizes now.

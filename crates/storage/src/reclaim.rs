@@ -33,7 +33,6 @@ impl PartitionLog {
     ///
     /// # Errors
     /// When the disk fails; no record is lost.
-    #[doc(hidden)]
     pub fn reclaim(&mut self) -> Result<Deleted, StorageError> {
         self.check_poison()?;
         // Either way of freeing space would seal it.
@@ -64,7 +63,6 @@ impl PartitionLog {
     }
 
     /// Whether the disk is near the reserve at which a node refuses appends, or within it.
-    #[doc(hidden)]
     pub fn is_short_of_space(&self) -> bool {
         let space = self.place().disk.space(&self.place().dir);
         space.is_ok_and(|(free, total)| free < (total / 10).min(3 << 30))

@@ -34,6 +34,7 @@ impl Recompression {
             segments: std::slice::from_ref(segment),
             end: self.end,
             compress: Compress::All,
+            keeps_append_times: false,
             is_cancelled: &|| false,
         };
         let is_replaced = || self.reader.segment_id(segment.base) != Some(segment.id.0);

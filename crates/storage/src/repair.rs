@@ -326,7 +326,8 @@ impl Survey {
     }
 
     /// Whether something is: records, or the segment's own header.
-    pub fn is_damaged(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_damaged(&self) -> bool {
         self.header_is_damaged || !self.seen.damages.is_empty()
     }
 
@@ -439,7 +440,6 @@ pub struct Mended {
     tail: Expect,
     left: Vec<Damage>,
     /// Where each piece from another replica starts, and that replica's horizon.
-    #[doc(hidden)]
     pub sources: Vec<(Offset, Horizon)>,
 }
 

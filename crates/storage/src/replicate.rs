@@ -63,7 +63,6 @@ impl LogReader {
     }
 
     /// About how many bytes the log holds from `offset` on, and whether a sealed segment has some of them.
-    #[doc(hidden)]
     pub fn bytes_from(&self, offset: Offset) -> (u64, bool) {
         let segments = self.shared.segments.load();
         let next = segments.partition_point(|segment| segment.base <= offset);

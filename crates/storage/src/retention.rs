@@ -9,6 +9,7 @@ use super::age::last_appends;
 use super::append::Failure;
 use super::disk::Disk;
 use super::error::{Attempt, StorageError};
+use super::index;
 use super::log::{LogOptions, PartitionLog, Standing, remove_if_there};
 use super::quarantine;
 use super::segment::{FIRST, Segment};
@@ -53,7 +54,6 @@ pub struct Deleted {
 impl PartitionLog {
     /// Exempts the active segment from `retention_bytes` if it was begun by this time, while the disk has room. Versions
     /// up to 0.7.0 kept that segment whole, and an upgrade must not delete its records sooner.
-    #[doc(hidden)]
     pub fn spare_segment_begun_by(&mut self, time: Option<Timestamp>) {
         self.spared_until = time;
     }
@@ -83,7 +83,6 @@ impl PartitionLog {
 
     /// A [`trim`](Self::trim) up to a start that a leader has decided. Those records are committed and their
     /// transactions have ended, even if this replica has not learned that yet.
-    #[doc(hidden)]
     pub fn trim_as_follower(&mut self, leader_start: Offset) -> Result<Offset, StorageError> {
         self.publish(leader_start);
         self.trim_to(leader_start.min(self.log_end()))
@@ -116,7 +115,6 @@ impl PartitionLog {
     }
 
     /// As [`enforce_retention`](Self::enforce_retention), obeying a hold. Without a cutoff, only the size counts.
-    #[doc(hidden)]
     pub fn apply_retention(
         &mut self,
         cutoff: Option<Cutoff>,
@@ -150,7 +148,6 @@ impl PartitionLog {
     /// Where the log would start by these limits of age and size. None if they delete nothing.
     ///
     /// At least `max_bytes` stay. If whole segments would leave too much more, the start lies within one.
-    #[doc(hidden)]
     pub fn expired(
         &self,
         (max_ms, max_bytes): (Option<u64>, Option<u64>),
@@ -185,9 +182,40 @@ impl PartitionLog {
         (self.log_start() < start).then_some(start)
     }
 
+    /// About how many bytes these limits would delete beyond what they do if the records from `keep` on must stay.
+    pub fn kept_bytes(
+        &self,
+        limits: (Option<u64>, Option<u64>),
+        cutoff: Option<Cutoff>,
+        keep: Offset,
+    ) -> Result<u64, StorageError> {
+        let end = self.expired(limits, cutoff, Offset(u64::MAX));
+        let Some(end) = end.filter(|end| keep < *end) else {
+            return Ok(0);
+        };
+        let start = self
+            .expired(limits, cutoff, keep)
+            .unwrap_or(self.log_start());
+        Ok(self
+            .bytes_below(end)?
+            .saturating_sub(self.bytes_below(start)?))
+    }
+
+    fn bytes_below(&self, offset: Offset) -> Result<u64, StorageError> {
+        let segments = self.shared.segments.load_full();
+        let begun = segments.partition_point(|it| it.base <= offset);
+        let Some((last, whole)) = segments[..begun].split_last() else {
+            return Ok(0);
+        };
+        let point = match last.base < offset {
+            true => last.with_points(self.place(), |points| index::floor(points, offset))?,
+            false => None,
+        };
+        Ok(whole.iter().map(|it| it.len()).sum::<u64>() + point.map_or(0, |it| it.position))
+    }
+
     /// Where the log would start without the sealed segments that are beyond these limits of a tiered topic's disk.
     /// Their records stay in the object store, so `max_bytes` is the most that stays. None if there are no such segments.
-    #[doc(hidden)]
     pub fn evictable(
         &self,
         (max_ms, max_bytes): (Option<u64>, Option<u64>),

@@ -28,6 +28,8 @@ use pilgrimage_core::types::Offset;
 
 /// Uncompressed bytes up to which batches are merged: enough for zstd, and cheap to read for one record.
 const MERGE_BYTES: usize = 128 * 1024;
+/// By how much a record's own time may differ from its append time, and still stand in for it after a merge.
+const TIMELY_MS: u64 = 1_000;
 /// Bytes that are read, or written and flushed, at once. A larger flush would delay those of producers.
 const IO_BYTES: usize = 1024 * 1024;
 /// Free disk space below which a rewrite gives up. On a small disk it is 2%, well below the point at which appends
@@ -84,6 +86,8 @@ pub(super) struct Rewrite<'a> {
     /// The base offset of the segment after them.
     pub(super) end: Offset,
     pub(super) compress: Compress,
+    /// Whether a batch stays unmerged if the times of its records do not tell when it was appended.
+    pub(super) keeps_append_times: bool,
     pub(super) is_cancelled: &'a dyn Fn() -> bool,
 }
 
@@ -133,6 +137,7 @@ impl Rewrite<'_> {
         let mut output = Output {
             reader: self.reader,
             compress: self.compress,
+            keeps_append_times: self.keeps_append_times,
             file: file.attempt("create", &path)?,
             buffer: Vec::new(),
             span: None,
@@ -199,6 +204,7 @@ pub(super) fn with_records<T>(
 struct Output<'a> {
     reader: &'a LogReader,
     compress: Compress,
+    keeps_append_times: bool,
     file: Arc<dyn DiskFile>,
     /// The end of the file, not written yet.
     buffer: Vec<u8>,
@@ -234,14 +240,21 @@ impl Output<'_> {
         self.new.removed_records += removed;
         let is_marked = header.is_marked() && selection.keeps_mark(header);
         let kept_tag = tag.filter(|_| !S::SETTLES);
-        let is_unchanged = removed == 0 && kept_tag == tag && is_marked == header.is_marked();
+        let keeps_time = !is_marked && self.keeps_append_time(header, &kept);
+        let is_unchanged = removed == 0
+            && kept_tag == tag
+            && is_marked == header.is_marked()
+            && keeps_time == header.keeps_append_time();
         let size = header.unpacked_len as usize;
         // Readers recognise a redriven copy only in a batch of its own.
         let is_copy = matches!(&kept[..], [only] if RedrivenCopy::of(header, only).is_some());
-        let is_alone = is_marked || is_copy || (is_unchanged && MERGE_BYTES / 2 <= size);
+        let is_large = is_unchanged && MERGE_BYTES / 2 <= size;
+        let is_alone = is_marked || is_copy || keeps_time || is_large;
         let joins = self.span.as_ref().is_some_and(|(span, _)| {
             let fits = kept.is_empty() || (span.bytes() < MERGE_BYTES && size <= 8 * MERGE_BYTES);
-            !is_alone && fits && span.accepts(header)
+            // The gap before it would otherwise take a header of its own.
+            let takes_gap = keeps_time && !is_unchanged && !is_copy && span.bytes() == 0;
+            (!is_alone || takes_gap) && fits && span.accepts(header)
         });
         if !joins {
             self.end_span()?;
@@ -262,11 +275,25 @@ impl Output<'_> {
             }
         };
         span.add(header, &kept);
+        if keeps_time {
+            span.keep_append_time();
+        }
         self.span = Some((span, source));
         if is_alone {
             self.end_span()?;
         }
         Ok(())
+    }
+
+    /// Whether a merge would lose the order of these records among those of other partitions.
+    fn keeps_append_time(&self, header: &Header, kept: &[RecordRef<'_>]) -> bool {
+        if header.keeps_append_time() {
+            return !kept.is_empty();
+        }
+        let appended = header.append_time.0;
+        self.keeps_append_times
+            && !header.may_be_merged()
+            && (kept.iter()).any(|it| TIMELY_MS < it.timestamp.0.abs_diff(appended))
     }
 
     fn end_span(&mut self) -> Result<(), ReadError> {
@@ -407,7 +434,6 @@ impl LogReader {
 
     /// Cuts rewritten batches that cross an end of `offsets`: the replica that requests them may have other
     /// batch boundaries.
-    #[doc(hidden)]
     pub fn clip(&self, batches: Bytes, offsets: Range<Offset>) -> Result<Bytes, ReadError> {
         let offset = offsets.start;
         let mut clipped = Vec::with_capacity(batches.len());
@@ -450,7 +476,6 @@ impl LogReader {
     }
 
     /// Digests the records in `offsets`. None if some are not committed here, or may be compacted. Blocking.
-    #[doc(hidden)]
     pub fn digest_records(
         &self,
         offsets: Range<Offset>,
@@ -486,7 +511,6 @@ impl LogReader {
 
 impl PartitionLog {
     /// Replaces the old segments by the new one, durably. Returns false if they are no longer in the log.
-    #[doc(hidden)]
     pub fn install_rewritten(&mut self, new: Recompressed) -> Result<bool, StorageError> {
         let renamed = self.rename_rewritten(&new);
         if !matches!(renamed, Ok(true)) {

@@ -13,7 +13,6 @@ use pilgrimage_core::types::{Offset, Timestamp};
 
 impl LogReader {
     /// The first record in `offsets` whose time is `time` or later, whatever becomes of its transaction. Blocking.
-    #[doc(hidden)]
     pub fn unstable_offset_for_timestamp(
         &self,
         time: Timestamp,

@@ -67,7 +67,7 @@ impl Bucket {
                     // Opening it says what is wrong.
                     let _ = std::fs::DirBuilder::new().mode(0o700).create(path);
                 }
-                Self::directory(path)
+                Self::directory(path).inspect(|_| pilgrimage_storage::close_to_others(path))
             }
         }
     }

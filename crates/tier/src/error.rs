@@ -11,7 +11,7 @@ pub struct ObjectStoreError {
 }
 
 impl ObjectStoreError {
-    #[doc(hidden)]
+    /// An error with this code.
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
         let detail = detail.into();
         Self { code, detail }

@@ -10,6 +10,7 @@ mod bucket;
 pub mod claim;
 pub mod envelope;
 mod error;
+pub mod heartbeats;
 mod http;
 mod inventory;
 mod link;

@@ -43,7 +43,7 @@ pub(crate) struct Block {
     /// The data key that seals the block, because some of its batches predate encryption.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) key: Option<u32>,
-    /// A Bloom filter of the Kafka transactions that have markers in it. From cluster level 4.
+    /// A Bloom filter of the Kafka transactions that have markers in it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) markers: u64,
 }

@@ -22,7 +22,7 @@ pub(crate) enum Location {
 }
 
 impl ObjectStoreUrl {
-    #[doc(hidden)]
+    /// Its path, if the store is a directory.
     pub fn directory(&self) -> Option<&std::path::Path> {
         match &self.0 {
             Location::S3 { .. } => None,
@@ -98,6 +98,8 @@ pub struct ObjectStoreOptions {
     pub url: ObjectStoreUrl,
     /// Where the node would found a cluster, it rebuilds the one in the store.
     pub restore: bool,
+    /// Lets that restore go on without the records of missing or corrupt objects.
+    pub accept_data_loss: bool,
     /// Takes back a store that was emptied or taken over, if the cluster's claim has this generation. That raises the
     /// generation, so the setting acts once.
     pub reclaim_generation: Option<u64>,
@@ -119,6 +121,7 @@ impl ObjectStoreOptions {
         Self {
             url,
             restore: false,
+            accept_data_loss: false,
             reclaim_generation: None,
             upload_interval: Duration::from_secs(60),
             cache_bytes: 128 << 20,

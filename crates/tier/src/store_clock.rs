@@ -13,8 +13,6 @@ use reqwest::{Request, Response};
 use ring::{digest, hmac};
 use tokio::sync::watch;
 
-use pilgrimage_core::auth::directory::hex;
-
 /// A refused request whose time is further from the store's is signed again.
 const TOLERANCE: Duration = Duration::from_secs(240);
 const TIME_HEADER: &str = "x-amz-date";
@@ -101,7 +99,10 @@ fn sign_again(request: &mut Request, secret: &str, time: Timestamp) -> Option<()
         .insert(TIME_HEADER, time.parse().ok()?);
 
     let hashed = digest::digest(&digest::SHA256, canonical(request, names)?.as_bytes());
-    let text = format!("{ALGORITHM}\n{time}\n{scope}\n{}", hex(hashed.as_ref()));
+    let text = format!(
+        "{ALGORITHM}\n{time}\n{scope}\n{}",
+        hex::encode(hashed.as_ref())
+    );
     let mut key = format!("AWS4{secret}").into_bytes();
     for part in scope.split('/').chain([text.as_str()]) {
         key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), part.as_bytes())
@@ -110,7 +111,7 @@ fn sign_again(request: &mut Request, secret: &str, time: Timestamp) -> Option<()
     }
     let signed = format!(
         "{ALGORITHM} Credential={key_id}/{scope}, SignedHeaders={names}, Signature={}",
-        hex(&key)
+        hex::encode(key)
     );
     request
         .headers_mut()

@@ -1,89 +1,99 @@
-//! The fields of an X.509 certificate that rustls does not show.
+//! What rustls does not show of an X.509 certificate.
 
-use jiff::civil::{DateTime, date};
-use yasna::tags::TAG_UTCTIME;
-use yasna::{ASN1Result, BERReader, Tag};
+use rustls::CertificateError;
+use rustls::pki_types::{SignatureVerificationAlgorithm, UnixTime};
+use webpki::RawPublicKeyEntity;
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Version};
 
 use pilgrimage_core::types::Timestamp;
 
-/// The names and the period of validity of a certificate. Nothing here is verified.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fields {
-    pub(crate) issuer: Vec<u8>,
-    pub(crate) subject: Vec<u8>,
-    /// When the certificate becomes valid.
-    pub not_before: Timestamp,
-    /// When it expires.
-    pub not_after: Timestamp,
-}
+/// A certificate of any version. Parsing verifies nothing.
+#[derive(Debug)]
+pub struct Certificate<'a>(X509Certificate<'a>);
 
-impl Fields {
+impl<'a> Certificate<'a> {
     /// Reads a certificate in DER.
-    pub fn parse(certificate: &[u8]) -> Option<Self> {
-        let signed = elements(elements(certificate)?.first()?)?;
-        let first = yasna::parse_der(signed.first()?, |reader| reader.read_tagged_der());
-        // RFC 5280, 4.1: an optional version, serial number, algorithm, issuer, validity, subject.
-        let has_version = first.ok()?.tag() == Tag::context(0);
-        let [issuer, validity, subject, ..] = signed.get(2 + usize::from(has_version)..)? else {
-            return None;
-        };
-        let validity = elements(validity)?;
-        Some(Self {
-            issuer: issuer.clone(),
-            subject: subject.clone(),
-            not_before: time(validity.first()?)?,
-            not_after: time(validity.get(1)?)?,
-        })
+    pub fn parse(der: &'a [u8]) -> Option<Self> {
+        let (rest, certificate) = X509Certificate::from_der(der).ok()?;
+        rest.is_empty().then_some(Self(certificate))
+    }
+
+    /// The `SubjectPublicKeyInfo`, in DER.
+    pub fn public_key(&self) -> &'a [u8] {
+        self.0.subject_pki.raw
+    }
+
+    /// Whether this certificate names the subject of `issuer` as its issuer.
+    pub fn names_issuer(&self, issuer: &Certificate<'_>) -> bool {
+        self.0.issuer.as_raw() == issuer.0.subject.as_raw()
+    }
+
+    /// Whether it names itself as its issuer, as a root does.
+    pub fn is_self_issued(&self) -> bool {
+        self.names_issuer(self)
     }
 
     /// The subject's common name. None if there are several: which one is the user?
-    pub fn common_name(&self) -> Option<String> {
-        let mut names = yasna::parse_der(&self.subject, common_names).ok()?;
-        names.pop().filter(|_| names.is_empty())?
+    pub(crate) fn common_name(&self) -> Option<&'a str> {
+        let mut names = self.0.subject.iter_common_name();
+        let only = names.next().filter(|_| names.next().is_none());
+        only?.as_str().ok()
     }
 
-    pub(crate) fn is_self_issued(&self) -> bool {
-        self.issuer == self.subject
+    pub(crate) fn not_before(&self) -> Timestamp {
+        Timestamp(self.0.validity.not_before.timestamp() * 1000)
     }
-}
 
-fn elements(sequence: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let read = |reader: BERReader<'_, '_>| reader.collect_sequence_of(|element| element.read_der());
-    yasna::parse_der(sequence, read).ok()
-}
+    pub(crate) fn not_after(&self) -> Timestamp {
+        Timestamp(self.0.validity.not_after.timestamp() * 1000)
+    }
 
-/// A UTCTime or a GeneralizedTime, in the forms of RFC 5280, 4.1.2.5.
-fn time(der: &[u8]) -> Option<Timestamp> {
-    let value = yasna::parse_der(der, |reader| reader.read_tagged_der()).ok()?;
-    let text = str::from_utf8(value.value()).ok()?;
-    let century = match value.tag() == TAG_UTCTIME {
-        true if text < "50" => "20",
-        true => "19",
-        false => "",
-    };
-    // Not a `jiff::Timestamp`: that ends a day before 9999-12-31, which stands for "never".
-    let time = DateTime::strptime("%Y%m%d%H%M%SZ", format!("{century}{text}")).ok()?;
-    let since_epoch = time.duration_since(date(1970, 1, 1).at(0, 0, 0, 0));
-    Some(Timestamp(since_epoch.as_secs() * 1000))
-}
+    pub(crate) fn check_validity(&self, now: UnixTime) -> Result<(), CertificateError> {
+        let now = Timestamp(now.as_secs() as i64 * 1000);
+        if now < self.not_before() {
+            Err(CertificateError::NotValidYet)
+        } else if self.not_after() < now {
+            Err(CertificateError::Expired)
+        } else {
+            Ok(())
+        }
+    }
 
-/// The common names in a distinguished name; none for one in an obsolete string type.
-fn common_names(name: BERReader<'_, '_>) -> ASN1Result<Vec<Option<String>>> {
-    const COMMON_NAME: [u64; 4] = [2, 5, 4, 3];
-    let mut names = Vec::new();
-    name.read_sequence_of(|part| {
-        part.read_set_of(|attribute| {
-            attribute.read_sequence(|fields| {
-                let kind = fields.next().read_oid()?;
-                let value = fields.next().read_tagged_der()?;
-                if kind.components()[..] == COMMON_NAME {
-                    names.push(value.as_str().map(str::to_owned));
-                }
-                Ok(())
-            })
-        })
-    })?;
-    Ok(names)
+    pub(crate) fn is_version_1(&self) -> bool {
+        self.0.version == X509Version::V1
+    }
+
+    /// Whether it has no DNS name among its alternative names. False if those cannot be read.
+    pub(crate) fn lacks_dns_name(&self) -> bool {
+        let is_dns = |name: &GeneralName<'_>| {
+            matches!(name, GeneralName::DNSName(_) | GeneralName::Invalid(..))
+        };
+        let names = self.0.subject_alternative_name();
+        names.is_ok_and(|names| names.is_none_or(|it| !it.value.general_names.iter().any(is_dns)))
+    }
+
+    /// Whether this certificate's key made the signature, with one of the algorithms.
+    pub(crate) fn has_signed(
+        &self,
+        algorithms: &[&dyn SignatureVerificationAlgorithm],
+        message: &[u8],
+        signature: &[u8],
+    ) -> bool {
+        let key = self.public_key().into();
+        let Ok(key) = RawPublicKeyEntity::try_from(&key) else {
+            return false;
+        };
+        (algorithms.iter()).any(|it| key.verify_signature(*it, message, signature).is_ok())
+    }
+
+    pub(crate) fn is_signed_by(
+        &self,
+        issuer: &Certificate<'_>,
+        algorithms: &[&dyn SignatureVerificationAlgorithm],
+    ) -> bool {
+        let (signed, signature) = (self.0.tbs_certificate.as_ref(), &self.0.signature_value);
+        self.names_issuer(issuer) && issuer.has_signed(algorithms, signed, &signature.data)
+    }
 }
 
 #[cfg(test)]
@@ -102,7 +112,9 @@ mod tests {
                 params.distinguished_name.push(kind.clone(), value.clone());
             }
             let key = KeyPair::generate().unwrap();
-            Fields::parse(params.signed_by(&key, &issuer).unwrap().der())?.common_name()
+            let signed = params.signed_by(&key, &issuer).unwrap();
+            let name = Certificate::parse(signed.der())?.common_name();
+            name.map(str::to_owned)
         };
         let company = (DnType::OrganizationName, DnValue::from("CN=admin"));
         let ada = (DnType::CommonName, DnValue::from("ada"));
@@ -112,7 +124,7 @@ mod tests {
         assert_eq!(name(&[(DnType::CommonName, printable)]).unwrap(), "bob");
         assert_eq!(name(&[company]), None);
         assert_eq!(name(&[ada, second]), None);
-        assert_eq!(Fields::parse(b"\x30\x00"), None);
+        assert!(Certificate::parse(b"\x30\x00").is_none());
     }
 
     #[test]
@@ -127,9 +139,9 @@ mod tests {
             params.not_before = rcgen::date_time_ymd(1970, 1, 2);
             params.not_after = rcgen::date_time_ymd(year, 12, 31);
             let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
-            let fields = Fields::parse(certificate.der()).unwrap();
+            let parsed = Certificate::parse(certificate.der()).unwrap();
             assert_eq!(
-                (fields.not_before, fields.not_after),
+                (parsed.not_before(), parsed.not_after()),
                 (Timestamp(86_400_000), Timestamp(seconds * 1000))
             );
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use crate::Fields;
+use crate::Certificate;
 use pilgrimage_core::telemetry::TLS_CERTIFICATE_EXPIRY;
 use pilgrimage_core::types::Timestamp;
 
@@ -25,12 +25,12 @@ impl Validity {
     pub(super) fn of(setting: &'static str, certificates: &[CertificateDer<'_>]) -> Option<Self> {
         let all: Vec<_> = certificates
             .iter()
-            .filter_map(|one| Fields::parse(one))
+            .filter_map(|one| Certificate::parse(one))
             .collect();
         Some(Self {
             setting,
-            from: all.iter().map(|one| one.not_before).max()?,
-            until: all.iter().map(|one| one.not_after).min()?,
+            from: all.iter().map(Certificate::not_before).max()?,
+            until: all.iter().map(Certificate::not_after).min()?,
         })
     }
 

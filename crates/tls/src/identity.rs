@@ -4,7 +4,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{Error, InconsistentKeys};
 
-use crate::Fields;
+use crate::Certificate;
 
 /// `key` with its own certificate first, then that certificate's issuers in order, then any others.
 ///
@@ -25,17 +25,18 @@ pub fn certified_key(
     };
     // A renewed certificate may have been appended to the old one.
     let own = certificates.iter().rev().filter(|one| check(one).is_ok());
-    let Some(leaf) = own.max_by_key(|one| Fields::parse(one).map(|fields| fields.not_after)) else {
+    let Some(leaf) = own.max_by_key(|one| Certificate::parse(one).map(|it| it.not_after())) else {
         let refused = certificates.first().and_then(|first| check(first).err());
         return Err(refused.unwrap_or(Error::NoCertificatesPresented));
     };
     let mut chain = vec![leaf.clone()];
     certificates.retain(|one| check(one).is_err());
     while !certificates.is_empty() {
-        let last = chain.last().and_then(|last| Fields::parse(last));
-        let issuer = last.map(|last| last.issuer);
-        let is_issuer =
-            |one: &CertificateDer<'_>| Fields::parse(one).map(|one| one.subject) == issuer;
+        let last = chain.last().and_then(|last| Certificate::parse(last));
+        let is_issuer = |one: &CertificateDer<'_>| {
+            let both = last.as_ref().zip(Certificate::parse(one));
+            both.is_some_and(|(last, one)| last.names_issuer(&one))
+        };
         let next = certificates.remove(certificates.iter().position(is_issuer).unwrap_or(0));
         certificates.retain(|one| *one != next);
         chain.push(next);

@@ -19,12 +19,11 @@ use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 
-pub use certificate::Fields;
+pub use certificate::Certificate;
 pub use identity::certified_key;
 pub use listener::{Tls, TlsError, TlsFiles, TlsStream, client_name, starts_handshake};
 use pilgrimage_core::text_file;
-use verify::ServerVerifier;
-pub use verify::client_verifier;
+pub use verify::{ServerVerifier, client_verifier};
 
 /// The provider that the embedding program has installed, or else ring.
 fn provider() -> Arc<CryptoProvider> {
@@ -32,13 +31,15 @@ fn provider() -> Arc<CryptoProvider> {
     installed.unwrap_or_else(|| Arc::new(rustls::crypto::ring::default_provider()))
 }
 
-fn trusting(
-    roots: Vec<CertificateDer<'static>>,
+/// Begins the configuration of a client that trusts what `verifier` accepts.
+///
+/// # Errors
+/// The installed provider has no usable cipher suite.
+pub fn trusting(
+    verifier: ServerVerifier,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
-    let provider = provider();
-    let verifier = ServerVerifier::new(roots, provider.signature_verification_algorithms);
     let builder =
-        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+        ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     Ok(builder
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier)))
@@ -54,7 +55,7 @@ pub fn trust_only(builder: ClientBuilder, roots: Vec<CertificateDer<'static>>) -
 /// # Errors
 /// The installed provider has no usable cipher suite.
 pub fn client_config(roots: Vec<CertificateDer<'static>>) -> Result<ClientConfig, rustls::Error> {
-    let mut config = trusting(roots)?.with_no_client_auth();
+    let mut config = trusting(ServerVerifier::new(roots))?.with_no_client_auth();
     config.alpn_protocols = vec!["http/1.1".into()];
     Ok(config)
 }
@@ -66,7 +67,7 @@ pub fn configure(
     identity: Option<CertifiedKey>,
     is_http2: bool,
 ) -> ClientBuilder {
-    let Ok(config) = trusting(roots) else {
+    let Ok(config) = trusting(ServerVerifier::new(roots)) else {
         // The installed provider has no usable cipher suite. With this, `build` fails instead of trusting other roots.
         return builder.use_preconfigured_tls(());
     };

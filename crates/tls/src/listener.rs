@@ -16,7 +16,7 @@ use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
-use crate::Fields;
+use crate::Certificate;
 use crate::expiry::{Expiry, Validity};
 use pilgrimage_core::text_file;
 
@@ -252,7 +252,8 @@ pub async fn starts_handshake(stream: &TcpStream) -> io::Result<bool> {
 
 /// The common name of the client's certificate, which the handshake has verified.
 pub fn client_name(stream: &TlsStream) -> Option<String> {
-    Fields::parse(stream.get_ref().1.peer_certificates()?.first()?)?.common_name()
+    let certificate = Certificate::parse(stream.get_ref().1.peer_certificates()?.first()?)?;
+    certificate.common_name().map(str::to_owned)
 }
 
 #[cfg(test)]

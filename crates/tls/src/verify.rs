@@ -1,7 +1,7 @@
-//! The usual verification of certificates, which also accepts a self-signed one that is itself among the roots.
+//! The usual verification of certificates, with the exceptions that OpenSSL and Java make and rustls does not.
 //!
 //! `openssl req -x509` marks its certificate as a CA, and by default puts the host name only into the common name.
-//! OpenSSL accepts both, and rustls neither.
+//! OpenSSL accepts both in a self-signed certificate that is itself among the roots.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use rustls::{
     SignatureScheme,
 };
 
-use crate::Fields;
+use crate::Certificate;
 
 /// Revises the result of verifying a chain, if the certificate is self-signed.
 fn allow_self_signed(
@@ -29,18 +29,12 @@ fn allow_self_signed(
     let Err(Error::InvalidCertificate(CertificateError::Other(_))) = verified else {
         return verified;
     };
-    let Some(fields) = Fields::parse(certificate).filter(Fields::is_self_issued) else {
+    let Some(parsed) = Certificate::parse(certificate).filter(Certificate::is_self_issued) else {
         return verified;
     };
-    let now = now.as_secs() as i64 * 1000;
-    if !is_root(certificate, roots) {
-        Err(CertificateError::UnknownIssuer.into())
-    } else if now < fields.not_before.0 {
-        Err(CertificateError::NotValidYet.into())
-    } else if fields.not_after.0 < now {
-        Err(CertificateError::Expired.into())
-    } else {
-        Ok(())
+    match is_root(certificate, roots) {
+        true => Ok(parsed.check_validity(now)?),
+        false => Err(CertificateError::UnknownIssuer.into()),
     }
 }
 
@@ -48,33 +42,121 @@ fn is_root(certificate: &[u8], roots: &[CertificateDer<'static>]) -> bool {
     roots.iter().any(|root| root[..] == *certificate)
 }
 
+fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<Certificate<'a>, CertificateError> {
+    Certificate::parse(certificate).ok_or(CertificateError::BadEncoding)
+}
+
+/// Whether a common name, whose first label may be `*`, names the host.
+fn names_host(name: &str, host: &str) -> bool {
+    match (name.strip_prefix("*."), host.split_once('.')) {
+        (Some(domain), Some((_, rest))) => domain.eq_ignore_ascii_case(rest),
+        _ => name.eq_ignore_ascii_case(host),
+    }
+}
+
+/// Decides which servers a client trusts.
 #[derive(Debug)]
-pub(crate) struct ServerVerifier {
+pub struct ServerVerifier {
     roots: Vec<CertificateDer<'static>>,
     store: RootCertStore,
     algorithms: WebPkiSupportedAlgorithms,
+    is_truststore: bool,
+    checks_name: bool,
 }
 
 impl ServerVerifier {
-    pub(crate) fn new(
-        roots: Vec<CertificateDer<'static>>,
-        algorithms: WebPkiSupportedAlgorithms,
-    ) -> Self {
+    /// Trusts the certificates that `roots` have issued, and those of them that are self-signed.
+    pub fn new(roots: Vec<CertificateDer<'static>>) -> Self {
         let mut store = RootCertStore::empty();
         store.add_parsable_certificates(roots.iter().cloned());
         Self {
             roots,
             store,
-            algorithms,
+            algorithms: crate::provider().signature_verification_algorithms,
+            is_truststore: false,
+            checks_name: true,
         }
     }
 
-    /// Whether the certificate is a root whose common name is `host`.
-    fn is_root_named(&self, certificate: &[u8], host: &ServerName<'_>) -> bool {
-        let name = Fields::parse(certificate).and_then(|fields| fields.common_name());
-        is_root(certificate, &self.roots)
-            && name
-                .is_some_and(|name| name.eq_ignore_ascii_case(host.to_str().trim_end_matches('.')))
+    /// Also accepts what Java does with a truststore, and what guides to Kafka therefore produce: any certificate that is
+    /// itself among the roots, one of X.509 version 1, and a host name that is only in the common name.
+    pub fn for_truststore(roots: Vec<CertificateDer<'static>>) -> Self {
+        Self {
+            is_truststore: true,
+            ..Self::new(roots)
+        }
+    }
+
+    /// With false, a trusted certificate is accepted for any host.
+    pub fn checking_name(self, checks_name: bool) -> Self {
+        Self {
+            checks_name,
+            ..self
+        }
+    }
+
+    fn verify_issuer(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let algorithms = self.algorithms.all;
+        if let Some(leaf) = Certificate::parse(certificate) {
+            let mut roots = self.roots.iter().filter_map(|it| Certificate::parse(it));
+            // rustls builds no chain for version 1, so only a root can have issued such a certificate.
+            let is_trusted = is_root(certificate, &self.roots)
+                || (leaf.is_version_1() && roots.any(|it| leaf.is_signed_by(&it, algorithms)));
+            if is_trusted && self.is_truststore {
+                return Ok(leaf.check_validity(now)?);
+            }
+            if !is_trusted && (leaf.is_version_1() || (self.is_truststore && leaf.is_self_issued()))
+            {
+                return Err(CertificateError::UnknownIssuer.into());
+            }
+        }
+        let parsed = ParsedCertificate::try_from(certificate)?;
+        let verified = verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &self.store,
+            intermediates,
+            now,
+            algorithms,
+        );
+        allow_self_signed(verified, certificate, &self.roots, now)
+    }
+
+    fn verify_name(
+        &self,
+        certificate: &CertificateDer<'_>,
+        host: &ServerName<'_>,
+    ) -> Result<(), Error> {
+        let parsed = ParsedCertificate::try_from(certificate);
+        let Err(refusal) = parsed.and_then(|it| verify_server_name(&it, host)) else {
+            return Ok(());
+        };
+        let (leaf, text) = (parse(certificate)?, host.to_str());
+        let (name, text) = (leaf.common_name(), text.trim_end_matches('.'));
+        if self.is_truststore {
+            let counts = matches!(host, ServerName::DnsName(_)) && leaf.lacks_dns_name();
+            return match counts && name.is_some_and(|name| names_host(name, text)) {
+                true => Ok(()),
+                false => Err(CertificateError::NotValidForName.into()),
+            };
+        }
+        match &refusal {
+            // The common name counts only in a root without alternative names.
+            Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+                presented,
+                ..
+            }) if presented.is_empty()
+                && is_root(certificate, &self.roots)
+                && name.is_some_and(|name| name.eq_ignore_ascii_case(text)) =>
+            {
+                Ok(())
+            }
+            _ => Err(refusal),
+        }
     }
 }
 
@@ -87,22 +169,9 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let parsed = ParsedCertificate::try_from(certificate)?;
-        let verified = verify_server_cert_signed_by_trust_anchor(
-            &parsed,
-            &self.store,
-            intermediates,
-            now,
-            self.algorithms.all,
-        );
-        allow_self_signed(verified, certificate, &self.roots, now)?;
-        match verify_server_name(&parsed, host) {
-            // The common name counts only without alternative names.
-            Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
-                presented,
-                ..
-            })) if presented.is_empty() && self.is_root_named(certificate, host) => {}
-            verified => verified?,
+        self.verify_issuer(certificate, intermediates, now)?;
+        if self.checks_name {
+            self.verify_name(certificate, host)?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -113,7 +182,17 @@ impl ServerCertVerifier for ServerVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms)
+        if !self.is_truststore {
+            return crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms);
+        }
+        // rustls cannot parse version 1, and for TLS 1.2 has no function that takes only the key.
+        let mut schemes = self.algorithms.mapping.iter();
+        let algorithms = schemes.find(|it| it.0 == signed.scheme).map(|it| it.1);
+        let algorithms = algorithms.unwrap_or_default();
+        match parse(certificate)?.has_signed(algorithms, message, signed.signature()) {
+            true => Ok(HandshakeSignatureValid::assertion()),
+            false => Err(CertificateError::BadSignature.into()),
+        }
     }
 
     fn verify_tls13_signature(
@@ -122,7 +201,11 @@ impl ServerCertVerifier for ServerVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms)
+        if !self.is_truststore {
+            return crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms);
+        }
+        let key = parse(certificate)?.public_key().into();
+        crypto::verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -237,8 +320,7 @@ mod tests {
         host: &str,
         now: u64,
     ) -> bool {
-        let algorithms = crate::provider().signature_verification_algorithms;
-        let verifier = ServerVerifier::new(vec![root.clone()], algorithms);
+        let verifier = ServerVerifier::new(vec![root.clone()]);
         let host = ServerName::try_from(host).unwrap();
         verifier
             .verify_server_cert(shown, &[], &host, &[], at(now))

@@ -1,4 +1,4 @@
-"""A proxy that passes responses on while they arrive, notes the requests, and can stand for an older node."""
+"""A proxy that passes responses on while they arrive, notes the requests, and can refuse them or drop headers."""
 
 import http.client
 import json
@@ -31,18 +31,12 @@ def problem(status, code, outcome="refused", **fields):
     return status, {"status": status, "code": code, "detail": "says the test", "outcome": outcome, "retryable": status in (429, 503), **fields}
 
 
-def as_version_7(request):
-    if (request.method, request.route) == ("POST", "jobs"):
-        return problem(405, "method_not_allowed")
-    return problem(400, "invalid_request") if "complete" in request.verdicts else None
-
-
 class Relay:
     """`intercept(request)` returns a status and a body to respond with, `None` to forward the request, or `LOSE` to drop its response too."""
 
     def __init__(self):
         self.url, self.seen, self.intercept, self.buffers = "", [], lambda _: None, False
-        self.is_old = False
+        self.drops_headers = False
 
     def of(self, *routes):
         return [request for request in self.seen if request.route in routes]
@@ -97,7 +91,7 @@ def relaying(url):
         def respond(self, status, body, headers=()):
             self.send_response(status)
             for name, value in headers:
-                if name.lower() in ("pilgrimage-partition-count", "pilgrimage-cluster-level") and not relay.is_old:
+                if name.lower() in ("pilgrimage-partition-count", "pilgrimage-cluster-level") and not relay.drops_headers:
                     self.send_header(name, value)
             self.send_header("content-length", len(body))
             self.end_headers()

@@ -1,50 +1,10 @@
-"""Every released name and signature keeps working, and the TypeScript client offers the same operations."""
+"""The TypeScript client offers the same operations."""
 
 import inspect
 import re
-import typing
-from pathlib import Path
 
 import pilgrimage
-import pilgrimage.testing
 from support import ROOT
-
-# Only the client creates these, from private parts.
-HANDLES = {f"{prefix}{name}" for prefix in ("", "Async") for name in ("Topics", "Schedules", "Sources", "ApiKeys", "Subscriptions", "Producer", "Messages", "Queue", "Jobs", "Subscription", "Group")} | {"Delivery"}
-PROTOCOLS = {"__init__", "__enter__", "__exit__", "__aenter__", "__aexit__", "__await__"}
-
-
-def describe_function(name, function):
-    """A line for the function, and one for each parameter, so that additions change no line."""
-    kind = "async generator" if inspect.isasyncgenfunction(function) else "coroutine" if inspect.iscoroutinefunction(function) else "function"
-    parameters = [parameter.replace(annotation=parameter.empty) for parameter in inspect.signature(function).parameters.values()]
-    optional = [parameter for parameter in parameters if parameter.kind is parameter.KEYWORD_ONLY and parameter.default is not parameter.empty]
-    yield f"{name}{inspect.Signature([parameter for parameter in parameters if parameter not in optional])}: {kind}"
-    yield from (f"{name}: option {parameter}" for parameter in optional)
-
-
-def describe_package():
-    for name, item in {**{name: getattr(pilgrimage, name) for name in pilgrimage.__all__}, "Node": pilgrimage.testing.Node}.items():
-        if inspect.isfunction(item):
-            yield from describe_function(name, item)
-            continue
-        yield name
-        if typing.is_typeddict(item):
-            yield from (f"{name}[{key}]" for key in item.__annotations__)
-        elif inspect.isclass(item):
-            yield from (f"{name}: is {base.__name__}" for base in item.__mro__[1:-1] if base.__name__ in pilgrimage.__all__ or base.__module__ == "builtins")
-            for member, value in inspect.getmembers(item):
-                if (member[0] == "_" and member not in PROTOCOLS) or (member == "__init__" and name in HANDLES):
-                    continue
-                if inspect.isfunction(value):
-                    yield from describe_function(f"{name}.{member}", value)
-                elif inspect.isdatadescriptor(value):
-                    yield f"{name}.{member}"
-
-
-def test_every_released_name_and_signature_remains():
-    released = Path(__file__).with_name("released_api.txt").read_text().splitlines()
-    assert len(released) > 300 and set(released) - set(describe_package()) == set()
 
 
 def snake(name):

@@ -1,6 +1,5 @@
 """A worker leaves its program alone: its children, its descriptors, its output and its end."""
 
-import json
 import os
 import signal
 import subprocess
@@ -11,8 +10,7 @@ from contextlib import ExitStack
 
 import httpx
 import pytest
-from pilgrimage import Client
-from support import TIMEOUT, fill, proxy, running, serving, wait_until
+from support import TIMEOUT, fill, running, serving, wait_until
 from test_workers import (
     GEVENT,
     HOLD_GIL,
@@ -253,31 +251,6 @@ asyncio.run(end())
         client.publish(name, "late")
         published.set()
         assert (process.wait(TIMEOUT), [message.value for message in queue.acquire(wait=30)]) == (0, ["late"])
-
-
-@pytest.mark.parametrize("can_snooze", [True, False])
-def test_a_message_that_arrives_during_a_shutdown_keeps_its_deliveries_where_the_node_can_snooze(node, client, name, can_snooze):
-    queue, stop = client.queue(name), threading.Event()
-    queue.configure(max_deliveries=2, lock="1h")
-
-    def before_response(path, body):
-        if path.endswith("/acquire") and json.loads(body)["wait"] == "0ms":
-            client.publish(name, "late")
-        else:
-            stop.set()
-
-    with proxy(node.url, before_response) as inner:
-
-        def respond(method, path, headers, body):
-            if b"snooze" in body and not can_snooze:
-                return 400, {}, b""
-            response = httpx.request(method, inner + path, content=body, headers={"content-type": "application/json"})
-            return response.status_code, {}, response.content
-
-        with serving(respond) as url, Client(url) as observed:
-            observed.queue(name).work(print, stop=stop)
-    queue.release(queue.acquire(wait=30)[0], delay=0)
-    wait_until(lambda: queue.acquire() if can_snooze else queue.dead_letters())
 
 
 def test_sigterm_ends_an_idle_worker_whose_program_blocks_the_event_loop(node, name):

@@ -31,11 +31,11 @@ def test_a_client_compresses_unless_all_of_its_nodes_are_loopback():
         Client("http://localhost", compress="off")
 
 
-def test_a_body_is_compressed_if_it_is_large_and_every_release_accepts_it():
+def test_a_body_is_compressed_if_it_is_large():
     zeros, mixed = bytes(MIB), text(MIB).encode()
-    for body in (mixed[:4097], zeros, mixed + zeros):
+    for body in (mixed[:4097], zeros + mixed):
         assert gzip.decompress(compressed(body)) == body
-    assert [compressed(body) for body in (mixed[:4096], os.urandom(8192), zeros + mixed)] == [None] * 3
+    assert [compressed(body) for body in (mixed[:4096], os.urandom(8192))] == [None] * 2
 
 
 @pytest.mark.parametrize("compress", [None, True])
@@ -68,7 +68,7 @@ def test_large_writes_and_responses_are_compressed_only_on_request_on_loopback(n
     assert encodings == (expected if compress else set())
 
 
-def test_a_node_takes_a_body_of_several_members(node, client, name):
+def test_a_node_takes_a_compressed_body_of_several_mebibytes(node, client, name):
     items = [text(MIB // 2) for _ in range(7)]
     with Client(node.url, compress=True) as tested, tested.producer(name, linger=60, batch_bytes=4 * MIB) as producer:
         for item in items:

@@ -57,6 +57,7 @@ def test_a_handler_accepts_retries_or_rejects(client, http, name):
     assert letters.keys() == {"fails", None, TOMBSTONE} and letters[None] == "é" * 512
     assert "StopIteration" in letters["fails"]
     assert queue.redrive() == 3
+    assert [len(list(client.read(name, redriven=asked))) for asked in (False, True)] == [5, 8]
 
 
 def test_a_delayed_message_waits(client, http, name):

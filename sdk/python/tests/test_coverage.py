@@ -26,7 +26,7 @@ def reads(*parameters):
 
 # By reason: operations, `operation?parameter` and `operation.field`.
 LEFT_OUT = {
-    "The command and the console serve operators.": "list_queues delete_queue reset_queue get_backlog get_queue_history get_queue_report trim_partition",
+    "The command and the console serve operators.": "list_queues delete_queue reset_queue get_backlog get_queue_history get_queue_report trim_partition put_queue?if_preview",
     "Another route or field does the same.": "publish get_key get_record produce?partition acquire?max acquire?lock acquire?wait acquire.topics",
     "It only gets a warning. The clients set the field of the body.": "acquire?timeout",
     "Idempotency keys prevent duplicates.": "new_producer produce.producer produce?pilgrimage-producer-id produce?pilgrimage-producer-epoch produce?pilgrimage-producer-sequence",
@@ -51,13 +51,13 @@ def use_every_option(client, name, monkeypatch):
     client.topics.create(name, partitions=1, cleanup="compact")
     queue, stop = client.queue(name), threading.Event()
     queue.configure(topics=[name], start="earliest", lock="1m", max_deliveries=5, backoff=1, max_backoff=9, dead_letter=f"{name}-dead", max_in_flight=99)
-    queue.configure(keep_unfinished=True, key_ordered=False, latest_per_key=False, fair=True, key_concurrency=0, key_rate="none", concurrency=0, rate="none", urgent=[])
+    queue.configure(force=True, keep_unfinished=True, key_ordered=False, latest_per_key=False, fair=True, key_concurrency=0, key_rate="none", concurrency=0, rate="none", urgent=[])
     span = trace.NonRecordingSpan(trace.SpanContext(1, 1, False, trace_state=trace.TraceState([("a", "b")])))
     with trace.use_span(span):
         for offset in range(6):
             client.publish(name, offset, key="k", expected_offset=offset, encode=True)
     for partition in (None, 0):
-        follower = client.read(name, key="k", partition=partition, follow=True, decode=True, start=5 if partition is None else 6)
+        follower = client.read(name, key="k", partition=partition, follow=True, decode=True, redriven=True, start=5 if partition is None else 6)
         next(follower)
         client.publish(name, "later", key="k", delay="1h")
         next(follower)
@@ -91,6 +91,10 @@ def use_every_option(client, name, monkeypatch):
     jobs.get(ids[2], wait=30, input=True)
     jobs.retry(ids[2])
     jobs.list(state="all", key="k")
+    client.topics.create(f"{name}-large.results", max_record_bytes=1000)
+    client.jobs(f"{name}-large").submit(1)
+    stop.clear()
+    client.jobs(f"{name}-large").work(lambda _: stop.set() or "x" * 2000, stop=stop)
 
 
 def test_every_operation_and_parameter_is_offered_or_left_out_on_purpose(http, name, monkeypatch):

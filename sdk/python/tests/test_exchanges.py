@@ -1,4 +1,4 @@
-"""A worker's acquires carry its acknowledgements. A scripted server stands for new, older and failing nodes."""
+"""A worker's acquires carry its acknowledgements. A scripted server stands for working, refusing and failing nodes."""
 
 import asyncio
 import json

@@ -193,12 +193,12 @@ def test_many_stacks_are_spread_over_requests_that_a_node_accepts():
     assert max(sizes) < 2**20 < sum(sizes) and not locks.verdicts
 
 
-@pytest.mark.parametrize(("is_old", "timeout", "fields"), [(True, "1h", set()), (False, "8d", {"last_attempts"}), (False, "1h", {"last_attempts", "timeout"})])
-def test_a_node_gets_only_the_fields_that_it_accepts(relay, client, name, is_old, timeout, fields):
+@pytest.mark.parametrize(("drops_headers", "timeout", "fields"), [(True, "1h", {"last_attempts", "timeout"}), (False, "8d", {"last_attempts"}), (False, "1h", {"last_attempts", "timeout"})])
+def test_a_node_gets_the_timeouts_that_it_accepts_and_stacks(relay, client, name, drops_headers, timeout, fields):
     client.queue(name).configure(max_deliveries=2, backoff=0.01)
-    relay.is_old, id, seen = is_old, client.jobs(name).submit("job"), []
+    relay.drops_headers, id, seen = drops_headers, client.jobs(name).submit("job"), []
     with Client(relay.url) as worker, running(worker.jobs(name).work, lambda job: seen.append(job.is_last_attempt) or 1 / 0, timeout=timeout):
         assert client.jobs(name).get(id, wait=TIMEOUT).state == "dead"
     assert {field for request in relay.of("acquire") for field in request.body} - {"max", "wait", "acknowledge"} == fields
-    assert {"stack" in entry for request in relay.seen for entry in request.verdicts.get("release", ())} == {not is_old}
-    assert seen == ([None, None] if is_old else [False, True])
+    assert {"stack" in entry for request in relay.seen for entry in request.verdicts.get("release", ())} == {True}
+    assert seen == [False, True]

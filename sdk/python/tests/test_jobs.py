@@ -19,7 +19,6 @@ from pilgrimage import (
     Job,
     JobStopped,
     NotFoundError,
-    PilgrimageError,
     Reject,
     Snooze,
 )
@@ -144,10 +143,7 @@ def test_failures_say_why(client, name, work):
     cases = {
         "ZeroDivisionError": lambda _: 1 / 0,
         "no such model": reject,
-        "the result cannot be encoded as JSON": lambda _: {1, 2},
-        "the result was refused": lambda _: "x" * 2000,
-        "was refused": lambda _: "x" * 2**25,
-        "the progress was refused": lambda job: job.progress("x" * 2000) and None,
+        "the progress was refused": lambda job: job.progress("x" * 2000) and wait_until(lambda: job.stopping),
         "not JSON serializable": lambda job: job.progress(b"bytes"),
         "generator": lambda _: (word for word in "ab"),
     }
@@ -276,7 +272,7 @@ def test_close_waits_for_the_grace_and_gives_up_a_thread_that_does_not_stop(node
         worker = pool.submit(closing.jobs(name).work, handle, concurrency=2, grace=2)
         began.wait(TIMEOUT)
         closing.close()
-        assert [message.value for message in client.queue(name).acquire(wait=5)] == ["stuck"]
+        assert [message.value for message in client.queue(name).acquire(wait=30)] == ["stuck"]
         may_end.set()
         worker.result(TIMEOUT)
     assert (ended(jobs, quick), jobs.get(stuck).has_result) == (("done", 1, True), False)
@@ -356,37 +352,23 @@ def problem(status, code):
 
 
 @pytest.mark.parametrize(("queue", "topic"), [((200, {}, b'{"topics":["other"]}'), "other"), (problem(404, "group_not_found"), "q")])
-@pytest.mark.parametrize(("refusal", "kind", "text"), [(problem(404, "route_not_found"), NotFoundError, "0.7.0"), (problem(409, "conflict"), ConflictError, "says the test")])
-def test_a_worker_outlasts_an_outage_and_acquires_nothing_from_a_cluster_without_jobs(queue, topic, refusal, kind, text):
+@pytest.mark.parametrize(("refusal", "kind"), [(problem(409, "conflict"), ConflictError), (problem(404, "topic_not_found"), NotFoundError)])
+def test_a_worker_outlasts_an_outage_and_acquires_nothing_if_it_cannot_store_results(queue, topic, refusal, kind):
     script, seen = [None, queue, problem(503, "not_ready"), refusal], []
 
     def respond(method, target, headers, body):
         seen.append(target)
         return script.pop(0)
 
-    with serving(respond) as url, Client(url, retry_for=0) as client, pytest.raises(kind, match=text):
+    with serving(respond) as url, Client(url, retry_for=0) as client, pytest.raises(kind, match="says the test"):
         client.jobs("q").work(print)
     assert seen == ["/v1/queues/q"] * 2 + [f"/v1/queues/q/jobs/{topic}:2147483647:0:0/progress"] * 2
 
 
-@pytest.mark.parametrize(("status", "code", "deliveries"), [(404, "route_not_found", 2), (409, "conflict", 2), (403, "forbidden", 1)])
-def test_a_later_refusal_that_every_job_would_meet_ends_the_worker(http, client, name, status, code, deliveries):
-    client.queue(name).configure(max_deliveries=deliveries, backoff="1m", lock="1h")
-    jobs = client.jobs(name)
-    id = jobs.submit("job")
-
-    def respond(method, target, headers, body):
-        if target.endswith("/result"):
-            return problem(status, code)
-        if results := json.loads(body or "{}").get("acknowledge", {}).get("complete"):
-            refused = [{"token": result["token"], "problem": json.loads(problem(status, code)[2])} for result in results]
-            return 200, {}, json.dumps({"messages": [], "lost": [], "refused": refused}).encode()
-        response = http.request(method, target, content=body, headers={"content-type": "application/json"})
-        return response.status_code, {}, response.content
-
-    with serving(respond) as url, Client(url) as refused, pytest.raises(PilgrimageError) as caught:
-        refused.jobs(name).work(lambda _: "result")
-    assert (caught.value.code, jobs.get(id).state) == (code, "retrying")
+def test_a_worker_of_an_older_node_names_the_needed_version():
+    script = [problem(404, "group_not_found"), problem(404, "route_not_found"), problem(400, "invalid_body")]
+    with serving(lambda *_: script.pop(0)) as url, Client(url) as client, pytest.raises(InvalidError, match=r"0\.8\.0 or later"):
+        client.jobs("q").work(print)
 
 
 @pytest.mark.parametrize("options", [{"timeout": 0}, {"grace": -1}, {"grace": "soon"}, {"concurrency": 0}])

@@ -48,7 +48,7 @@ def test_a_key_is_replaced_and_cancelled(client, http, name):
     created = hook.configure(topics=[name], url=f"{http.base_url}/healthz", latest_per_key=True, give_up_after="1h")
     assert created["secret"].startswith("whsec_") and created["give_up_after_ms"] == 3_600_000
     assert "give_up_after_ms" not in hook.configure(give_up_after="never")
-    assert hook.configure(stable_ids=True)["stable_ids"]
+    assert created["stable_ids"] and not hook.configure(stable_ids=False)["stable_ids"]
     for key, value in (("a", "old"), ("b", "paid"), ("a", "new"), ("b", TOMBSTONE)):
         client.publish(name, value, key=key, delay="1h")
     for messages in (queue, hook):

@@ -50,11 +50,26 @@ def test_an_integer_too_long_for_int_does_not_block_its_page(client, http, name)
     assert values(client, name) == [10**5000]
 
 
-def test_half_of_a_surrogate_pair_is_replaced(client, name):
-    client.publish(name, {"text": "a\ud83d"}, key="a\ud83d")
+def test_half_of_an_emoji_is_replaced_in_text(client, name):
+    client.publish(name, {"text": "a\ud83d"}, key="a", headers={"preview": "\ud83d"})
     with client.producer(name) as producer:
-        producer.send("b\ude00", key="a\ud83d")
-    assert values(client, name) == [{"text": "a\ufffd"}, "b\ufffd"]
+        producer.send("b\ude00 \ud83d\udc80", key="a")
+    assert [(record.value, record.headers) for record in client.read(name)] == [({"text": "a\ufffd"}, {"preview": "\ufffd"}), ("b\ufffd \U0001f480", {})]
+
+
+def test_names_with_a_lone_surrogate_and_text_with_escaped_bytes_are_refused(client, name):
+    client.topics.create(name)
+    latin = "Müller".encode("latin-1").decode(errors="surrogateescape")
+    names = [(1, options) for bad in (latin, "a\ud83d") for options in ({"key": bad}, {"headers": {bad: "v"}}, {"headers": {bad: b"v"}})]
+    with client.producer(name) as producer:
+        for value, options in [*names, (latin, {}), ({latin: 1}, {}), (1, {"headers": {"file": latin}})]:
+            for write in (lambda value, **options: client.publish(name, value, **options), client.jobs(name).submit, producer.send):
+                with pytest.raises(ValueError, match="surrogate|escaped byte"):
+                    write(value, **options)
+    for read in (client.lookup, client.trace, lambda topic, key: client.create_token(topic, key=key)):
+        with pytest.raises(ValueError):
+            read(name, latin)
+    assert values(client, name) == []
 
 
 def test_bad_arguments_are_refused_before_any_request(client, name):

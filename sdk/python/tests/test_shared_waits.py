@@ -9,7 +9,7 @@ import pytest
 from pilgrimage import AsyncClient, Client, NotFoundError
 from pilgrimage._job_waits import Wait
 from pilgrimage.testing import Node
-from relay import as_version_7, problem
+from relay import problem
 from support import TIMEOUT, running, wait_until
 from test_lifecycle import GEVENT, run
 
@@ -190,12 +190,12 @@ def test_a_round_has_at_most_ten_thousand_ids(relay, monkeypatch):
     assert (asyncio.run(main()) == ids, sorted(len(request.body["ids"]) for request in rounds(relay))) == (True, [5000, 10_000])
 
 
-@pytest.mark.parametrize("trouble", ["older", "busy", "forbidden", "early", "problem"])
+@pytest.mark.parametrize("trouble", ["blocked", "busy", "forbidden", "early", "problem"])
 def test_waiters_are_served_whatever_becomes_of_their_round(relay, client, name, trouble, monkeypatch):
     monkeypatch.setattr("pilgrimage._job_feeds._MAX_DIRECT", 0)
     ids = [client.jobs(name).submit(n) for n in range(3)]
     lines = b'{"ids":[]}\n' + b"".join(json.dumps({"id": id, "problem": problem(429, "overloaded")[1]}).encode() + b"\n" for id in ids)
-    first = {"older": problem(405, "method_not_allowed"), "busy": problem(429, "overloaded"), "forbidden": problem(403, "forbidden"), "early": (200, b'{"ids":[]}\n'), "problem": (200, lines)}
+    first = {"blocked": (404, b"<html>"), "busy": problem(429, "overloaded"), "forbidden": problem(403, "forbidden"), "early": (200, b'{"ids":[]}\n'), "problem": (200, lines)}
     relay.intercept = lambda _: first[trouble] if len(relay.seen) == 1 else None
 
     async def main():
@@ -204,17 +204,17 @@ def test_waiters_are_served_whatever_becomes_of_their_round(relay, client, name,
 
     with running(client.jobs(name).work, lambda job: job.value):
         assert asyncio.run(main()) == [0, 1, 2]
-    assert {request.method for request in relay.seen[1:]} == {"GET" if trouble in ("older", "forbidden") else "POST"}
+    assert {request.method for request in relay.seen[1:]} == {"GET" if trouble in ("blocked", "forbidden") else "POST"}
 
 
 def test_a_thread_that_blocks_the_reader_of_its_round_asks_itself_and_then_shares_no_more(relay, client, name, log_lock, monkeypatch):
     monkeypatch.setattr("pilgrimage._job_feeds._MAX_DIRECT", 0)
     monkeypatch.setattr("pilgrimage._scopes._THREAD_LEADER_TIMEOUT", 0.2)
-    id, gather, listeners = client.jobs(name).cancel(client.jobs(name).submit(0)).id, Wait._gather, []
+    id, gather, waiters = client.jobs(name).cancel(client.jobs(name).submit(0)).id, Wait._gather, []
 
     async def gather_both(wait, feed, due):
-        listeners.append(wait)
-        wait_until(lambda: len(feed.listeners) == 2 or listeners[1:])
+        waiters.append(wait)
+        wait_until(lambda: len(feed.waiters) == 2 or waiters[1:])
         await gather(wait, feed, due)
 
     def wait_as_a_handler():
@@ -225,9 +225,9 @@ def test_a_thread_that_blocks_the_reader_of_its_round_asks_itself_and_then_share
     with Client(relay.url) as caller, ThreadPoolExecutor(2) as pool:
         # The one that stays longest reads.
         reader = pool.submit(caller.jobs(name).get, id, wait=10 * TIMEOUT)
-        wait_until(lambda: listeners)
+        wait_until(lambda: waiters)
         assert (pool.submit(wait_as_a_handler).result(TIMEOUT), reader.result(TIMEOUT).state) == (["cancelled"] * 2, "cancelled")
-    assert listeners[0]._scope is not listeners[1]._scope
+    assert waiters[0]._scope is not waiters[1]._scope
 
 
 def test_waiting_threads_outlast_a_killed_node():
@@ -241,13 +241,11 @@ def test_waiting_threads_outlast_a_killed_node():
             assert [result.result(TIMEOUT) for result in results] == list(range(20))
 
 
-@pytest.mark.parametrize(("names_level", "completes"), [(False, 0), (True, 1)])
-def test_callers_and_workers_serve_each_other_through_an_older_node(relay, name, monkeypatch, names_level, completes):
-    relay.intercept, relay.is_old = as_version_7, not names_level
-    monkeypatch.setattr("pilgrimage._worker._CARRY_BACKOFF", 10 * TIMEOUT)
-    with Client(relay.url) as older, running(older.jobs(name).work, lambda job: job.value), ThreadPoolExecutor(16) as pool:
-        assert list(pool.map(lambda n: call(older.jobs(name), n), range(32))) == list(range(32))
-    assert (len(relay.of("result")), sum("complete" in request.verdicts for request in relay.seen)) == (32, completes)
+def test_callers_and_workers_serve_each_other_through_a_proxy_that_drops_headers(relay, name):
+    relay.drops_headers = True
+    with Client(relay.url) as own, running(own.jobs(name).work, lambda job: job.value), ThreadPoolExecutor(16) as pool:
+        assert list(pool.map(lambda n: call(own.jobs(name), n), range(32))) == list(range(32))
+    assert (len(relay.of("result")), sum("complete" in request.verdicts for request in relay.seen)) == (32, 0)
 
 
 UNHEARD = """

@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import json
 import logging
 import math
 import pkgutil
@@ -11,8 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from opentelemetry import trace
 from pilgrimage import AsyncClient, Client, InvalidError, Position, UnavailableError
-from relay import LOSE, as_version_7, problem
-from support import TIMEOUT, values, wait_until
+from relay import LOSE, problem
+from support import ROOT, TIMEOUT, values, wait_until
 from test_lifecycle import GEVENT, run
 
 
@@ -33,8 +34,8 @@ def stored(client, topic):
 @pytest.fixture(autouse=True)
 def unhurried(monkeypatch):
     """On a busy machine, a healthy request can seem stuck, and a failure can be forgotten before the next step."""
-    monkeypatch.setattr("pilgrimage._gathering._STUCK_AFTER", TIMEOUT)
-    monkeypatch.setattr("pilgrimage._gathering._TROUBLE", TIMEOUT)
+    monkeypatch.setattr("pilgrimage._gathering._STALL_TIMEOUT", TIMEOUT)
+    monkeypatch.setattr("pilgrimage._gathering._ISOLATION_PERIOD", TIMEOUT)
 
 
 @pytest.fixture
@@ -59,7 +60,7 @@ def test_a_burst_without_keys_is_spread_over_the_partitions(relay, client, name,
 
 
 def test_records_without_keys_go_alone_to_a_node_that_does_not_count_partitions(relay, client, name):
-    relay.is_old = True
+    relay.drops_headers = True
     together(relay.url, lambda shared: [shared.publish(name, n) for n in range(5)])
     assert ([len(request.body["records"]) for request in relay.seen], sorted(values(client, name))) == ([1] * 5, list(range(5)))
 
@@ -86,7 +87,7 @@ def test_a_mock_with_a_fixed_response_serves_concurrent_calls(relay, name):
     "target",
     ["httpx.AsyncClient.send", "httpx.AsyncHTTPTransport.handle_async_request", "httpcore.AsyncConnectionPool.handle_async_request", "time.monotonic"],
 )
-def test_a_mock_or_a_tracer_gets_the_requests_of_version_7_one_for_each_call(relay, client, name, monkeypatch, target):
+def test_a_mock_or_a_tracer_gets_one_request_for_each_call(relay, client, name, monkeypatch, target):
     id = client.jobs(name).cancel(client.jobs(name).submit(0)).id
     real = pkgutil.resolve_name(target)
     monkeypatch.setattr(target, functools.wraps(real)(lambda *arguments, **options: real(*arguments, **options)))
@@ -216,6 +217,17 @@ def test_a_bad_record_fails_alone(relay, client, name, bad, loses_first):
     assert (stored(client, name), len(values(client, name))) == ({n: results[n] for n in range(20) if n not in bad}, 20 - len(bad))
 
 
+@pytest.mark.parametrize("case", json.loads((ROOT / "sdk/sharing.json").read_text()), ids=lambda case: case["case"])
+def test_a_failed_request_has_the_outcomes_that_all_clients_share(relay, name, case):
+    script = iter([problem(**failure) if "code" in failure else (failure["status"], b"") for failure in case["failures"]])
+    relay.intercept = lambda _: next(script, None)
+    results = together(relay.url, lambda shared: [shared.publish(name, n, key="k") for n in range(len(case["calls"]))])
+    assert ["stored" if isinstance(result, Position) else result.outcome for result in results] == case["calls"]
+    (key, records), *later = [(request.headers["idempotency-key"], request.body["records"]) for request in relay.seen]
+    is_unchanged = case["resent"] == "unchanged"
+    assert {(other_key == key, others == records) for other_key, others in later} == {(is_unchanged, is_unchanged)}
+
+
 def test_a_batch_is_retried_unchanged(relay, client, name):
     script = [LOSE, problem(503, "no_leader"), None]
     relay.intercept = lambda _: script.pop(0)
@@ -309,6 +321,53 @@ def test_a_call_that_has_begun_outlasts_close(node, client, name):
     assert values(client, name) == ["last"]
 
 
+def test_close_stores_the_writes_of_tasks_that_nobody_awaits_also_through_a_retry(relay, client, name):
+    client.jobs(name).submit("held")
+    held, refusals = client.queue(name).acquire(wait=30), {route: problem(503, "not_ready") for route in ("jobs", "records", "acknowledge")}
+    relay.intercept = lambda request: refusals.pop(request.route, None)
+
+    async def main():
+        async with AsyncClient(relay.url, close_timeout=None) as closing:
+            tasks = [asyncio.create_task(closing.queue(name).accept(held))]
+            for n in range(0, 20, 2):
+                await asyncio.sleep(0)
+                tasks += [asyncio.create_task(closing.jobs(name).submit(n)), asyncio.create_task(closing.publish(name, n + 1))]
+        return [task.result() for task in tasks]
+
+    assert (asyncio.run(main())[0], set(values(client, name)), refusals) == ([], {"held", *range(20)}, {})
+
+
+def test_close_stores_the_writes_of_nested_tasks(node, client, name):
+    async def main():
+        async with AsyncClient(node.url) as shared:
+            writes = [asyncio.create_task(asyncio.wait_for(asyncio.wait_for(shared.publish(name, n), 30), 30)) for n in range(10)]
+        return await asyncio.gather(*writes)
+
+    assert sorted(ack.offset for ack in asyncio.run(main())) == list(range(10))
+
+
+def test_close_waits_for_the_write_of_another_thread_but_not_for_its_wait(relay, client, name):
+    id, closing = client.jobs(name).submit("waited for"), Client(relay.url, close_timeout=None)
+    has_come, may_go = relay.hold_first("records")
+    with ThreadPoolExecutor(3) as pool:
+        pool.submit(closing.jobs(name).get, id, wait=5)
+        pool.submit(closing.publish, name, "last")
+        assert has_come.wait(TIMEOUT)
+        stored = pool.submit(lambda: closing.close() or set(values(client, name)))
+        wait_until(lambda: closing._transport.closed)
+        may_go.set()
+        assert stored.result(TIMEOUT) == {"waited for", "last"}
+
+
+def test_close_gives_up_a_write_after_its_timeout(relay, name, caplog):
+    relay.intercept = lambda _: problem(503, "not_ready")
+    with ThreadPoolExecutor(1) as pool:
+        with Client(relay.url, retry_for="1h", close_timeout=0.1) as closing:
+            write = pool.submit(closing.publish, name, 1)
+            wait_until(lambda: relay.seen)
+        assert "writes are still under way" in caplog.text and isinstance(write.exception(TIMEOUT), RuntimeError)
+
+
 def test_each_call_keeps_its_trace_context_and_none_fails_for_it(relay, client, name):
     client.topics.create(name, max_record_bytes=1000)
     own = f"00-{9:032x}-{9:016x}-01"
@@ -326,35 +385,35 @@ def test_each_call_keeps_its_trace_context_and_none_fails_for_it(relay, client, 
     assert len(relay.seen[0].body["records"]) == 5
 
 
-def test_submit_refuses_a_topic_that_its_queue_does_not_read(node, client, name):
+@pytest.mark.parametrize("share", [True, False])
+def test_submit_refuses_a_topic_that_its_queue_does_not_read(node, client, name, share):
     client.queue(name).configure(topics=[f"{name}-in"])
-    results = together(node.url, lambda shared: [shared.jobs(name).submit(n, topic=topic) for topic in (None, f"{name}-in") for n in range(2)])
+    results = together(node.url, lambda shared: [shared.jobs(name).submit(n, topic=topic) for topic in (None, f"{name}-in") for n in range(2)], share=share)
     assert [type(result) for result in results] == [InvalidError, InvalidError, str, str]
 
 
-@pytest.mark.parametrize("refusal", [problem(405, "method_not_allowed"), problem(404, "route_not_found"), *((status, b"<html>") for status in (200, 302, 401, 403, 501))])
-def test_submit_takes_the_older_route_for_a_while(relay, client, name, refusal):
+@pytest.mark.parametrize("refusal", [problem(405, "method_not_allowed"), problem(404, "route_not_found"), (200, b"{}"), (403, b"<html>"), (404, b"<html>")])
+def test_submit_names_the_needed_version_and_the_option_that_avoids_its_route(relay, client, name, refusal):
     relay.intercept = lambda request: refusal if request.route == "jobs" else None
-    with Client(relay.url) as older:
-        ids = [older.jobs(name).submit(n) for n in range(2)]
-        older._transport.findings.no_job_route_until, relay.intercept = 0, lambda _: None
-        ids.append(older.jobs(name).submit(2))
-    assert [request.route for request in relay.seen] == ["jobs", "records", "records", "jobs"]
+    for error in together(relay.url, lambda shared: [shared.jobs(name).submit(n) for n in range(3)]):
+        assert "0.8.0 or later, and share=False" in str(error)
+    with Client(relay.url, share=False) as own:
+        ids = [own.jobs(name).submit(0)]
     assert ids == [f"{name}:0:{record.offset}:{record.timestamp}" for record in client.read(name)]
 
 
-def test_a_retry_that_meets_an_older_node_stores_nothing_twice(relay, client, name):
-    relay.intercept = lambda request: LOSE if len(relay.seen) == 1 else as_version_7(request)
+def test_a_submit_whose_response_is_lost_stores_nothing_twice(relay, client, name):
+    relay.intercept = lambda request: LOSE if len(relay.seen) == 1 else None
     ids = together(relay.url, lambda shared: [shared.jobs(name).submit(n) for n in range(3)])
     assert ids == [f"{name}:0:{record.offset}:{record.timestamp}" for record in client.read(name)]
-    assert [request.route for request in relay.seen] == ["jobs", "jobs", "records"]
+    assert [request.route for request in relay.seen] == ["jobs", "jobs"]
 
 
 def test_greenlets_share_requests_and_survive_each_others_timeouts(relay, client, name):
     has_come, may_go = relay.hold_first("records")
     program = """
 import gevent, pilgrimage._gathering as g, pilgrimage._scopes as s
-g._GATHER_TIMEOUT = g._STUCK_AFTER = s._THREAD_LEADER_TIMEOUT = 600
+g._GATHER_TIMEOUT = g._STALL_TIMEOUT = s._THREAD_LEADER_TIMEOUT = 600
 client = Client(url)
 first, killed, *others = [gevent.spawn(client.publish, name, n, partition=0) for n in range(10)]
 gevent.idle()

@@ -87,6 +87,18 @@ def test_a_redrive_with_an_unknown_outcome_is_not_repeated():
     assert (raised.value.outcome, len(requests)) == ("unknown", 1)
 
 
+def test_a_large_redrive_takes_several_requests():
+    requests, responses = [], [{"redriven": 2, "more": True, "until": "9.4"}, {"redriven": 1}]
+
+    def respond(method, path, headers, body):
+        requests.append((headers["pilgrimage-until"], json.loads(body)))
+        return 200, {}, json.dumps(responses.pop(0)).encode()
+
+    with serving(respond) as url, Client(url) as client:
+        assert client.queue("queue").redrive(limit=5) == 3
+    assert requests == [("now", {"max": 5}), ("9.4", {"max": 3})]
+
+
 def test_a_server_that_is_no_node_gives_a_typed_error():
     with serving(lambda *_: (200, {}, b"<html>")) as url, Client(url) as client, pytest.raises(PilgrimageError, match="<html>"):
         client.topics.list()

@@ -46,7 +46,7 @@ def test_waiting_acquires_are_bounded_and_verdicts_that_end_together_share_one()
 def test_a_result_that_no_acquire_carries_keeps_its_place():
     locks = Locks()
     places = Places(1, locks)
-    locks.handled("a", Result("q:0:0:1", b"1", False))
+    locks.handled("a", Result("q:0:0:1", b'"value":1', False))
     assert places.next(False, 0) is None
     places.separate = locks.take()
     assert places.next(False, 0) is None

@@ -11,6 +11,7 @@ from pilgrimage import (
     AuthError,
     Client,
     NotFoundError,
+    PilgrimageError,
     SignatureError,
     UnavailableError,
     verify_push,
@@ -77,9 +78,11 @@ def test_a_customers_subscription_has_its_own_secret_and_event_types(client, nam
     assert hook.test()["id"] == verify_push(SECRETS[1], *received[-1])
     hook.pause()
     assert [name in [it["name"] for it in client.subscriptions.list(state=state)] for state in ("active", "paused")] == [False, True]
-    caplog.clear()
-    hook.configure(filter={"text": "paid"})
-    assert "ada" in caplog.text
+    with pytest.raises(PilgrimageError, match="key ada"):
+        hook.configure(filter={"text": "paid"})
+    assert hook.configure(filter={"text": "paid"}, force=True)["filter"] == {"text": "paid"}
+    hook.configure(start="earliest")
+    assert "start has no effect" in caplog.text
     hook.delete()
 
 

@@ -210,6 +210,22 @@ def test_a_signal_ends_a_process_once_the_running_jobs_of_all_its_queues_are_don
     assert (sorted(values(client, name)), [counts(client.queue(f"{name}-{queue}")) for queue in "ab"]) == (["a", "b"], [{"ready": 1}] * 2)
 
 
+def test_a_signal_that_reaches_another_thread_wakes_an_idle_event_loop(node, client, name):
+    program = """
+def signal_own_thread(_):
+    os.read(0, 1)
+    signal.raise_signal(signal.SIGTERM)
+thread(signal_own_thread, 'a', daemon=True)
+asyncio.run(gathered())
+"""
+    for queue in "ab":
+        client.publish(f"{name}-{queue}", queue)
+    with started(TWO_QUEUES + program, node.url, name) as process:
+        assert process.stdout.readline() == "began\n"
+        assert finished(process) == -signal.SIGTERM
+    assert sorted(values(client, name)) == ["a", "b"]
+
+
 @pytest.mark.parametrize("program, status", [("with client: thread(work, 'a'); work('b')", 143), ("asyncio.run(gathered())", -signal.SIGTERM)])
 def test_a_second_signal_waits_for_no_job(node, client, name, program, status):
     client.publish(f"{name}-a", "endless")
@@ -274,10 +290,9 @@ def test_close_sends_buffered_records_while_it_waits_for_a_job(node, client, nam
     assert (values(client, f"{name}-out"), counts(queue)) == (["buffered"], {})
 
 
-@pytest.mark.parametrize("max_deliveries, handled, returned", [(2, [], ["late"]), (1, ["late"], [])])
-def test_a_message_that_arrives_during_a_shutdown_goes_back_unless_that_would_end_it(node, client, name, max_deliveries, handled, returned):
+def test_a_message_that_arrives_during_a_shutdown_keeps_its_last_delivery(node, client, name):
     queue, stop, seen = client.queue(name), threading.Event(), []
-    queue.configure(max_deliveries=max_deliveries, lock="1h", backoff="1m")
+    queue.configure(max_deliveries=1, lock="1h", backoff="1m")
 
     def before_response(path, body):
         if path.endswith("/acquire") and json.loads(body)["wait"] == "0ms":
@@ -287,4 +302,4 @@ def test_a_message_that_arrives_during_a_shutdown_goes_back_unless_that_would_en
 
     with proxy(node.url, before_response) as url, Client(url) as observed, ThreadPoolExecutor(1) as pool:
         pool.submit(observed.queue(name).work, lambda message: seen.append(message.value), stop=stop).result(TIMEOUT)
-    assert (seen, [message.value for message in queue.acquire(wait=30 if returned else 0)], queue.dead_letters()) == (handled, returned, [])
+    assert (seen, [message.value for message in queue.acquire(wait=30)], queue.dead_letters()) == ([], ["late"], [])

@@ -42,7 +42,7 @@ export interface Held {
   timeout: string | undefined;
   /** While this is set, each renewal starts `timeout` again. */
   movesDeadline?: boolean;
-  isLastAttempt: boolean | undefined;
+  isLastAttempt: boolean;
   /** Why the node has reported the lock as lost. */
   loss?: "cancelled" | "timeout" | "lock_lost";
   /** Sent with the verdict's reason. */
@@ -74,7 +74,7 @@ export function takeBatch(ready: Set<Held>, isWanted: (held: Held) => boolean): 
   return batch;
 }
 
-/** The verdicts and results as JSON. It has no empty list that older nodes would refuse. */
+/** The verdicts and results as JSON. */
 export function acknowledgements(batch: Held[]): string {
   const request: wire.AcknowledgeRequest = {};
   const results: string[] = [];

@@ -12,6 +12,14 @@ export function toBytes(data: string | ArrayBuffer | Uint8Array): Uint8Array {
   return typeof data === "string" ? (encoder ??= new TextEncoder()).encode(data) : isBytes(data) ? data : new Uint8Array(data);
 }
 
+/** Refuses half of a surrogate pair in a name. UTF-8 would replace it, so that two names could become one. */
+export function exact<T>(what: string, name: T): T {
+  if (typeof name !== "string" || !/\p{Surrogate}/u.test(name)) return name;
+  throw new TypeError(`${what} ${JSON.stringify(name.slice(0, 100))} has half of a surrogate pair; cut it between characters, or call toWellFormed()`);
+}
+
+export const keyBytes = (key: string | Uint8Array): Uint8Array => toBytes(exact("the key", key));
+
 export function toText(bytes: Uint8Array): string {
   return (decoder ??= new TextDecoder("utf-8", { ignoreBOM: true })).decode(bytes);
 }

@@ -1,5 +1,5 @@
 import { ApiKeys } from "./api_keys.js";
-import { isBytes, toBase64, toBytes, toText } from "./bytes.js";
+import { isBytes, keyBytes, toBase64, toText } from "./bytes.js";
 import { Consumers, type Stopped } from "./consumers.js";
 import { hasCode } from "./errors.js";
 import { Group } from "./group.js";
@@ -12,11 +12,11 @@ import { Queue } from "./queue.js";
 import { read, type ReadOptions } from "./reader.js";
 import { type Position, RECORD_OPTIONS, type RecordOptions, type StoredRecord } from "./records.js";
 import { Schedules } from "./schedules.js";
-import { Write } from "./shared_writes.js";
+import { Write } from "./lane.js";
 import { Sharing } from "./sharing.js";
 import { Sources } from "./sources.js";
 import { Subscription, Subscriptions } from "./subscription.js";
-import { after, type Duration, durationText, milliseconds } from "./time.js";
+import { type Duration, durationText, milliseconds, settlesWithin } from "./time.js";
 import { Topics } from "./topics.js";
 import { type ClientOptions, Transport } from "./transport.js";
 import type * as wire from "./wire.js";
@@ -33,7 +33,7 @@ export interface PublishOptions extends RecordOptions {
 }
 
 export interface LookupOptions {
-  /** For records that were sent to an explicit partition. */
+  /** Searches only this partition. */
   partition?: number | undefined;
   /** Returns an Avro or Protobuf value as JSON. */
   decode?: boolean | undefined;
@@ -52,7 +52,7 @@ export type IssuedToken = Camel<wire.IssuedToken>;
 const CLOSE_TIMEOUT = 20_000;
 const PUBLISH_OPTIONS = [...RECORD_OPTIONS, "encode", "idempotencyKey", "expectedOffset"] as const;
 
-/** A client for one cluster. It holds no connection of its own, so only its producers and consumers need closing. */
+/** A client for one cluster. It holds no connection of its own, so it needs closing only for its producers, its consumers and the writes that were not awaited. */
 export class Client {
   readonly topics: Topics;
   readonly schedules: Schedules;
@@ -61,6 +61,8 @@ export class Client {
   readonly apiKeys: ApiKeys;
   readonly #transport: Transport;
   readonly #sharing: Sharing;
+  /** Set while `submit` calls a replaced `publish`, whose arguments cannot name the queue. */
+  #submission: { topic: string; queuePath: string } | undefined;
   readonly #closeTimeout: number;
   readonly #consumers = new Consumers();
   readonly #producers: Producers = { closed: false, busy: new Set() };
@@ -81,15 +83,20 @@ export class Client {
    * Stores one record. A string is stored as text, a `Uint8Array` as bytes, and any other value but `TOMBSTONE` as JSON.
    * Concurrent calls share requests.
    */
-  async publish(topic: string, value: unknown, options: PublishOptions = {}): Promise<Position> {
+  publish(topic: string, value: unknown, options: PublishOptions = {}): Promise<Position> {
+    return this.#transport.writes.track(this.#publish(topic, value, options));
+  }
+
+  async #publish(topic: string, value: unknown, options: PublishOptions): Promise<Position> {
     onlyOptions(options, PUBLISH_OPTIONS);
     const write = new Write(value, options);
     if (options.expectedOffset !== undefined) {
       const query = { encode: write.encode, expected_offset: integer("expectedOffset", options.expectedOffset, 0, Number.MAX_SAFE_INTEGER) };
       return (await this.#sharing.append(pathOf("topics", topic), [write.text], { ...write.call(), query }))[0]!;
     }
+    const queuePath = this.#submission?.topic === topic ? this.#submission.queuePath : undefined;
     const token = this.#transport.callerToken();
-    return await this.#sharing.publishes(topic, write.encode, token && (await token)).add(write);
+    return await this.#sharing.publishes(topic, write.encode, token && (await token), queuePath).add(write);
   }
 
   /** A batching producer. Close it, or buffered records may be lost. */
@@ -107,7 +114,7 @@ export class Client {
     onlyOptions(options, ["partition", "decode"]);
     if (typeof key !== "string" && !isBytes(key)) throw new TypeError("the key must be a string or a Uint8Array");
     try {
-      const { headers, body } = await this.#transport.send("GET", `${pathOf("topics", topic)}/keys`, { query: { ...options, key: toBytes(key) } });
+      const { headers, body } = await this.#transport.send("GET", `${pathOf("topics", topic)}/keys`, { query: { ...options, key: keyBytes(key) } });
       return valueOf(headers.get("content-type") ?? "", body) as T;
     } catch (error) {
       if (hasCode(error, "record_not_found")) return undefined;
@@ -119,7 +126,7 @@ export class Client {
   async trace<T = unknown>(topic: string, key: string | Uint8Array, options: TraceOptions = {}): Promise<Trace<T>> {
     onlyOptions(options, ["limit", "partition", "before", "fold"]);
     if (typeof key !== "string" && !isBytes(key)) throw new TypeError("the key must be a string or a Uint8Array");
-    return trace(this.#transport, topic, { ...options, key: toBytes(key) });
+    return trace(this.#transport, topic, { ...options, key: keyBytes(key) });
   }
 
   /** As `trace`, for the record at a position, which need not have a key. */
@@ -133,7 +140,7 @@ export class Client {
     onlyOptions(options, ["key", "expiresIn"]);
     const { key, expiresIn } = options;
     const body: wire.NewToken = { topic, expires_in: durationText("expiresIn", expiresIn) };
-    if (typeof key === "string" || isBytes(key)) body.key_base64 = toBase64(toBytes(key));
+    if (typeof key === "string" || isBytes(key)) body.key_base64 = toBase64(keyBytes(key));
     else if ("key" in options) throw new TypeError("the key must be a string or a Uint8Array; leave it out for a token that reads the whole topic");
     return toCamel(await this.#transport.json<wire.IssuedToken>("POST", "/v1/tokens", { body }));
   }
@@ -145,7 +152,15 @@ export class Client {
 
   /** The messages of a queue as jobs, which have an id, progress and a result, and can be cancelled. */
   jobs(queue: string): Jobs {
-    const replacedPublish = () => (this.publish === OWN_PUBLISH ? undefined : this.publish.bind(this));
+    const publishJob: Client["publish"] = (topic, value, options) => {
+      this.#submission = { topic, queuePath: pathOf("queues", queue) };
+      try {
+        return this.publish(topic, value, options);
+      } finally {
+        this.#submission = undefined;
+      }
+    };
+    const replacedPublish = () => (this.publish === OWN_PUBLISH ? undefined : publishJob);
     return new Jobs(this.#transport, this.#sharing, this.#consumers, queue, replacedPublish);
   }
 
@@ -162,10 +177,11 @@ export class Client {
   /**
    * Stops this client's workers and group members, and waits up to `closeTimeout` for their running handlers unless one of them calls it.
    * Workers of `jobs` get their `grace` instead. Then it closes the producers, which flushes them, and rejects with the first of their errors.
+   * Meanwhile it waits up to `closeTimeout` for the publishes, submits and acknowledgements under way.
    */
   async close(): Promise<void> {
     const stopped = this.#consumers.stop();
-    if (!stopped) return this.#endProducers("close");
+    if (!stopped) return this.#endWrites("close");
     // The program may be killed while it waits for its handlers, so the flush begins now.
     await allFinished([this.#endProducers("flush"), this.#closeProducersAfter(stopped)]);
   }
@@ -173,17 +189,21 @@ export class Client {
   /** Handlers that outlast the wait can use the producers until they end. */
   async #closeProducersAfter({ withGrace, others }: Stopped): Promise<void> {
     if (!this.#consumers.mayBeCalledByHandler()) {
-      const hasStopped = await new Promise<boolean>((resolve) => {
-        const cancel = after(this.#closeTimeout, () => resolve(false));
-        void others.then(cancel).then(() => resolve(true));
-      });
+      const hasStopped = await settlesWithin(others, this.#closeTimeout);
       // A program that exited before these workers have snoozed their jobs would cost each job a delivery.
       await withGrace;
-      if (hasStopped) return this.#endProducers("close");
+      if (hasStopped) return this.#endWrites("close");
       this.#transport.report(new Error("consumers are still running after closeTimeout; if the program exits now, their jobs run again"));
     }
     Promise.all([withGrace, others]).then(() => this.#endProducers("close")).catch(this.#transport.report);
-    return this.#endProducers("flush");
+    return this.#endWrites("flush");
+  }
+
+  async #endWrites(method: "flush" | "close"): Promise<void> {
+    const calls = this.#transport.writes.endWithin(this.#closeTimeout).then((haveEnded) => {
+      if (!haveEnded) this.#transport.report(new Error("writes are still under way after closeTimeout; if the program exits now, they may be lost"));
+    });
+    await allFinished([this.#endProducers(method), calls]);
   }
 
   async #endProducers(method: "flush" | "close"): Promise<void> {

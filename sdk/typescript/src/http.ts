@@ -1,5 +1,7 @@
 // What the transport needs of an HTTP client, and how `fetch` provides it.
 
+import { IN_BROWSER, IN_WORKERD } from "./host.js";
+
 export interface HttpRequest {
   method: string;
   headers: Record<string, string>;
@@ -20,6 +22,27 @@ export interface HttpResponse {
 export type Http = (url: string, request: HttpRequest) => { response: Promise<HttpResponse>; abort(): void };
 
 export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
+
+let noStore: RequestInit | undefined;
+
+/** Keeps a host such as Next.js 14, which ignores a response's `Cache-Control`, from answering out of its cache. */
+export function uncached(): RequestInit {
+  // Browsers obey the node's header, and with this field Chromium would repeat the CORS preflight for every request.
+  if (IN_BROWSER) return {};
+  if (!noStore) {
+    noStore = { cache: "no-store" };
+    try {
+      if (IN_WORKERD) new Request("http://localhost", noStore);
+    } catch {
+      // Older compatibility dates refuse the field, and obey the header too.
+      noStore = {};
+    }
+  }
+  return noStore;
+}
+
+/** While Next.js prerenders a page, an uncached `fetch` throws such an error to make the page dynamic. It must pass unchanged and at once. */
+export const isSignalOfHost = (error: unknown): boolean => typeof (error as { digest?: unknown } | undefined)?.digest === "string";
 
 async function read(response: Response, onChunk: (chunk: Uint8Array) => void): Promise<void> {
   const body = response.body as Partial<ReadableStream<Uint8Array> & AsyncIterable<Uint8Array>> | null;
@@ -45,7 +68,7 @@ export function fetchHttp(fetch: Fetch): Http {
     });
     aborted.catch(() => {});
     const send = async (): Promise<HttpResponse> => {
-      const response = await Promise.race([fetch(url, { ...request, redirect: "manual", signal: controller.signal }), aborted]);
+      const response = await Promise.race([fetch(url, { ...request, ...uncached(), redirect: "manual", signal: controller.signal }), aborted]);
       return {
         status: response.status,
         headers: response.headers,

@@ -15,11 +15,11 @@ export interface RunningJob<T = unknown> extends AcquiredMessage<T> {
   id: string;
   /** Aborts if the job is cancelled, loses its lock, or outlasts `timeout` or `grace`. What the handler then returns or throws is ignored. */
   signal: AbortSignal;
-  /** Why `signal` has aborted, unless its progress was refused. Below cluster level 9, a cancellation is `"lock_lost"`. */
+  /** Why `signal` has aborted, unless its progress was refused. */
   stopReason?: StopReason | undefined;
-  /** Whether the job is dead if this attempt fails. It is `undefined` below cluster level 9. */
+  /** Whether the job is dead if this attempt fails. */
   isLastAttempt?: boolean | undefined;
-  /** Reports a JSON value. It waits while 1 MiB is not stored yet, and rejects once `signal` has aborted. */
+  /** Reports a value of the types that a result can have. It waits while 1 MiB is not stored yet, and rejects once `signal` has aborted. */
   progress(value: unknown): Promise<void>;
 }
 

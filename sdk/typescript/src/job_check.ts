@@ -1,6 +1,6 @@
 // The check before a worker's first acquire. A worker that cannot store results would use up the deliveries of its jobs.
 
-import { AuthError, hasCode, NotFoundError, PilgrimageError } from "./errors.js";
+import { AuthError, hasCode, PilgrimageError } from "./errors.js";
 import type { Call, Transport } from "./transport.js";
 import type * as wire from "./wire.js";
 
@@ -22,8 +22,6 @@ export async function checkJobs(transport: Transport, path: string, signal: Abor
   try {
     await transport.send("POST", `${path}/jobs/${topic}:${NO_POSITION}/progress`, { body: NO_PROGRESS, signal, onResponse });
   } catch (error) {
-    if (!isRefusal(error) || error instanceof AuthError) throw error;
-    if (hasCode(error, "route_not_found")) throw new NotFoundError(`jobs need nodes of version 0.7.0 or later: ${error.message}`, error);
-    if (hasCode(error, "conflict")) throw error;
+    if (!isRefusal(error) || error instanceof AuthError || hasCode(error, "conflict", "topic_not_found")) throw error;
   }
 }

@@ -6,7 +6,7 @@ import type * as wire from "./wire.js";
 
 export type JobState = wire.MessageState;
 
-/** What nodes tell since 0.8.0. Any of it may be missing. Times are milliseconds since the epoch. */
+/** The details of a job. Any of them may be missing. Times are milliseconds since the epoch. */
 interface JobDetails {
   /** JSON, a string or a `Uint8Array`. Only in a list by state or key, and from `get` with `input`. */
   input?: unknown;
@@ -18,6 +18,8 @@ interface JobDetails {
   stack?: string | undefined;
   /** True if it had a result, which retention has deleted. */
   resultExpired?: boolean | undefined;
+  /** Why it is done without a result: what its handler returned could not be stored. */
+  resultError?: string | undefined;
   /** The id of the job that retries it. */
   retriedAs?: string | undefined;
 }
@@ -72,6 +74,7 @@ export function jobInfo<Result, Progress>(job: wire.Job, enumerable = false): Jo
     endedAt: job.ended_at ?? undefined,
     stack: job.stack ?? undefined,
     resultExpired: job.result_expired ?? undefined,
+    resultError: job.result_error ?? undefined,
     retriedAs: job.retried_as ?? undefined,
   };
   for (const [name, value] of Object.entries(details)) {

@@ -2,8 +2,9 @@
 
 import type { Held } from "./acknowledgements.js";
 import { byteLength, randomId } from "./bytes.js";
+import { PilgrimageError } from "./errors.js";
 import type { Gate } from "./gate.js";
-import { stringify } from "./json.js";
+import { stringifyOutput } from "./json.js";
 import { Condition, sleep } from "./time.js";
 import type { Call, Transport } from "./transport.js";
 
@@ -17,9 +18,7 @@ const LINGER = 50;
 const YIELD_INTERVAL = 20;
 /** How long a result that a busy node has refused keeps its turn, because the next one would be refused too. */
 const OVERLOAD_PAUSE = 500;
-
-/** Replaces the halves of surrogate pairs, which remain when text is cut inside an emoji. An older node would refuse them. */
-export const wellFormed = (json: string): string => json.replace(/\\(?:\\|(ud[89a-f]..))/g, (escape, half) => (half ? "\ufffd" : escape));
+const OFFLINE_BACKOFF = 1000;
 
 interface Batch {
   values: string[];
@@ -37,6 +36,8 @@ export class JobOutput {
   #bytes = 0;
   #sending: Promise<void> | undefined;
   #isClosed = false;
+  /** Why progress was not stored after the handler's end. The result can still follow. */
+  #lateFailure: { error: unknown } | undefined;
   #yieldedAt = performance.now();
 
   constructor(
@@ -51,7 +52,7 @@ export class JobOutput {
 
   /** Buffers a value at once, so that calls keep their order even if they are not awaited. */
   progress(value: unknown): Promise<void> {
-    const room = this.#add(wellFormed(stringify(value)));
+    const room = this.#add(stringifyOutput(value));
     // A cancellation must not end a process whose handler does not await its progress.
     room.catch(() => {});
     return room;
@@ -62,10 +63,11 @@ export class JobOutput {
     this.#isClosed = true;
     this.#due.notify();
     await this.#sending;
+    if (this.#lateFailure) throw this.#lateFailure.error;
     this.#aborted.signal.throwIfAborted();
   }
 
-  /** Stores the result, which is well-formed JSON text, and so accepts the job. A retry is safe, because it has the same bytes. */
+  /** Stores the result, which is the field `value` or `error` as JSON text, and so accepts the job. A retry is safe, because it has the same bytes. */
   async store(result: string, gate: Gate | undefined): Promise<void> {
     const { signal } = this.#aborted;
     const paced: NonNullable<Call["inTurn"]> = async (attempt) => {
@@ -73,7 +75,7 @@ export class JobOutput {
       if (reply.status === 429) await sleep(OVERLOAD_PAUSE, signal);
       return reply;
     };
-    await this.#post("result", `"value":${result}`, gate && { inTurn: (attempt) => gate.pass(() => paced(attempt), signal, result.length) });
+    await this.#post("result", result, gate && { inTurn: (attempt) => gate.pass(() => paced(attempt), signal, result.length) });
   }
 
   /** Ends the requests. All calls then reject with `reason`. */
@@ -117,7 +119,11 @@ export class JobOutput {
       }
     } catch (error) {
       if (!this.#aborted.signal.aborted) await this.onFailure(error);
-      this.abort(error);
+      if (this.#isClosed) {
+        this.#lateFailure = { error };
+        this.#batches.length = this.#bytes = 0;
+        this.#drained.notify();
+      } else this.abort(error);
     }
     this.#sending = undefined;
   }
@@ -133,7 +139,11 @@ export class JobOutput {
         return await this.transport.send("POST", `${this.path}/${action}`, { ...call, body, hasRecords: true, signal });
       } catch (error) {
         if (isLast || this.held.loss || signal.aborted) throw error;
-        await this.transport.survive(error, signal);
+        // A partition that is offline can return, and the job's work would be lost.
+        if (error instanceof PilgrimageError && error.status === 503 && !error.retryable) {
+          this.transport.report(error);
+          await sleep(OFFLINE_BACKOFF, signal);
+        } else await this.transport.survive(error, signal);
       }
     }
   }

@@ -4,9 +4,8 @@ import { AuthError, hasCode, lockLost, PilgrimageError } from "./errors.js";
 import { Gate } from "./gate.js";
 import { Attempt, type Ending, type RunningJob, STOP_TIMEOUT } from "./job_attempt.js";
 import { checkJobs } from "./job_check.js";
-import { wellFormed } from "./job_output.js";
-import { stringify } from "./json.js";
-import { described, isFailure, outcomeOf, Reject, Retry, Snooze, withReason } from "./outcomes.js";
+import { stringifyOutput } from "./json.js";
+import { described, isFailure, outcomeOf, Reject, Retry, shortened, Snooze, withReason } from "./outcomes.js";
 import { stackTrace } from "./stack_trace.js";
 import { after, type Duration, milliseconds } from "./time.js";
 import { inTraceOf } from "./trace.js";
@@ -32,8 +31,8 @@ export interface JobWorkOptions<T = unknown> extends WorkOptions {
 const GRACE = 20_000;
 /** A worker learns of a cancellation when it renews the lock. */
 const RENEWAL_INTERVAL_MAX = 2000;
-/** The cluster level that has deadlines, last attempts, stack traces and the causes of lost locks. */
-const TERMS_LEVEL = 9;
+/** The cluster level that stores why a job has no result. */
+const RESULT_ERROR_LEVEL = 10;
 /** The node's deadline is this much later than the handlers need, so that a healthy worker reports a timeout first. */
 const DEADLINE_MARGIN = 5000;
 const DEADLINE_MAX = 7 * 864e5;
@@ -49,10 +48,18 @@ const busyTimes = new Map<Worker, number>();
 
 const named = (name: string, message: string): Error => Object.assign(new Error(message), { name });
 
-/** How a handler has ended, with its result as JSON text, or else the verdict. */
-type Outcome = { value: unknown; result: string } | { error: unknown; result: Retry | Snooze | Reject };
+const concernsEveryJob = (error: unknown): error is PilgrimageError =>
+  error instanceof AuthError || hasCode(error, "topic_not_found", "limit_reached", "conflict");
 
-/** The worker of `jobs.work`. It stores what a handler returns, and stops handlers that may not continue. */
+/** Callers see it, and the message of a request's error has the node's address. */
+const detailOf = (error: unknown): string => (error instanceof PilgrimageError ? (error.problem?.detail ?? error.code) : described(error));
+
+/** How a handler has ended: with the field `value` or `error` of its result as JSON text, or else with a verdict. */
+type Outcome = { value: unknown; result: string | Verdict } | { error: unknown; result: Verdict };
+
+const isField = (result: string | Verdict): result is string => typeof result === "string" && result !== "accept";
+
+/** The worker of `jobs.work`. It stores what a handler returns, and stops handlers that may not continue. A job whose handler has succeeded is done, even if nothing can be stored. */
 export class JobWorker<T> extends Worker {
   /** A shutdown snoozes what it has acquired, so every acquire can wait. */
   protected readonly drainsFirst = false;
@@ -63,7 +70,7 @@ export class JobWorker<T> extends Worker {
   readonly #shutdown = named("AbortError", "the worker is shutting down");
   #timeout = Infinity;
   #around: JobHook<T> | undefined;
-  /** A refusal that every job would meet. It ends the worker, which would otherwise turn them all into dead letters. */
+  /** A refusal that every job would meet. It ends the worker, so that no further results are lost. */
   #fatal: PilgrimageError | undefined;
 
   constructor(
@@ -111,18 +118,13 @@ export class JobWorker<T> extends Worker {
     }
   }
 
-  protected override terms(): JobTerms | undefined {
-    if (this.level < TERMS_LEVEL) return undefined;
+  protected override terms(): JobTerms {
     const timeout = [...busyTimes.values()].reduce((sum, time) => sum + time, DEADLINE_MARGIN);
     return { last_attempts: true, timeout: timeout <= DEADLINE_MAX ? `${timeout}ms` : undefined };
   }
 
   protected renewalInterval(lock: number): number {
     return Math.min(lock / 3, RENEWAL_INTERVAL_MAX);
-  }
-
-  protected async turnAway(messages: wire.Message[]): Promise<Verdict[]> {
-    return messages.map(() => new Snooze());
   }
 
   protected onLost(held: Held): void {
@@ -151,7 +153,7 @@ export class JobWorker<T> extends Worker {
     // The timeout does not cover the storing of the output.
     held.movesDeadline = true;
     if (attempt.hasOutput && !attempt.isInterrupted) return () => this.#afterProgress(attempt, result);
-    return typeof result === "string" ? this.#toStore(attempt, result) : result;
+    return isField(result) ? this.#toStore(attempt, result) : result;
   }
 
   async #runHandler(attempt: Attempt<T>): Promise<Outcome> {
@@ -205,20 +207,26 @@ export class JobWorker<T> extends Worker {
     }
     if ("error" in ending) {
       if (isFailure(ending.error)) this.transport.report(ending.error);
-      if (this.level >= TERMS_LEVEL) held.stack = stackTrace(ending.error);
+      held.stack = stackTrace(ending.error);
       return { error: ending.error, result: this.#verdictOn(ending.error) };
     }
     try {
-      return { value: ending.value, result: wellFormed(stringify(ending.value ?? null)) };
+      return { value: ending.value, result: `"value":${stringifyOutput(ending.value)}` };
     } catch (error) {
-      this.transport.report(error);
-      return { error, result: new Reject(`the result cannot be stored: ${described(error)}`) };
+      return { value: ending.value, result: this.#withoutValue(id, error) };
     }
+  }
+
+  /** Reports why a job gets no result, and returns what is stored instead. */
+  #withoutValue(id: string, cause: unknown): string | "accept" {
+    const reason = `the result cannot be stored: ${detailOf(cause)}`;
+    this.transport.report(new Error(`the job ${id} has succeeded, but ${reason}`, { cause }));
+    return this.level >= RESULT_ERROR_LEVEL ? `"error":${JSON.stringify(shortened(reason))}` : "accept";
   }
 
   /** A node stores a stack only with a reason. */
   #verdictOn(thrown: unknown): Retry | Snooze | Reject {
-    return this.level >= TERMS_LEVEL ? withReason(outcomeOf(thrown)) : outcomeOf(thrown);
+    return withReason(outcomeOf(thrown));
   }
 
   #timeoutError(): Error {
@@ -228,19 +236,19 @@ export class JobWorker<T> extends Worker {
   async #onProgressFailure(attempt: Attempt, error: unknown): Promise<void> {
     const isLost = hasCode(error, "lock_lost");
     // Only a renewal tells the cause, with which `onLost` then interrupts the handler.
-    if (isLost && this.level >= TERMS_LEVEL) await this.renewals.check(attempt.held);
+    if (isLost) await this.renewals.check(attempt.held);
     attempt.interrupt(error, isLost ? "lock_lost" : undefined);
   }
 
-  /** Progress is stored before the job ends. */
-  async #afterProgress(attempt: Attempt, result: string | Retry | Snooze | Reject): Promise<Verdict | Result | undefined> {
+  /** Progress is stored before the job ends. If that fails, the handler's ending still counts. */
+  async #afterProgress(attempt: Attempt, result: string | Verdict): Promise<Verdict | Result | undefined> {
     try {
       await attempt.output.close();
     } catch (error) {
       const verdict = this.#verdictAfter(error, attempt.held);
-      return typeof result === "string" ? verdict : result;
+      if (isField(result) && hasCode(error, "lock_lost")) return verdict;
     }
-    if (typeof result !== "string") return result;
+    if (!isField(result)) return result;
     const toStore = this.#toStore(attempt, result);
     return toStore instanceof Result ? toStore : toStore();
   }
@@ -248,16 +256,34 @@ export class JobWorker<T> extends Worker {
   #toStore(attempt: Attempt, result: string): Result | Completion {
     const { id, held } = attempt;
     const bytes = byteLength(result);
-    const gate = bytes > SHARED_RESULT_BYTES ? this.#largeResults : undefined;
-    const storeAlone = () => attempt.output.store(result, gate).then(() => undefined, (error) => this.#verdictAfter(error, held));
-    // What has named no level is an older node, or a mock of one.
+    const storeAlone = () => this.#storeAlone(attempt, result, bytes > SHARED_RESULT_BYTES ? this.#largeResults : undefined);
+    // What has named no level may be a mock, which expects a request for each result.
     if (bytes > SHARED_RESULT_BYTES || this.level === 0) return storeAlone;
-    const entry = `{"token":${JSON.stringify(held.token)},"id":"${id}","value":${result},"has_progress":${attempt.hasOutput}}`;
+    const entry = `{"token":${JSON.stringify(held.token)},"id":"${id}",${result},"has_progress":${attempt.hasOutput}}`;
     const onLost = () => this.#verdictAfter(lockLost(`the job ${id} has lost its lock, so its result is not stored`), held);
     return new Result(entry, bytes + entry.length - result.length, storeAlone, onLost);
   }
 
-  /** The verdict on a job whose handler was interrupted, or whose output was not stored. */
+  /** Stores the result, or else why it has none, or else only accepts the job. */
+  async #storeAlone(attempt: Attempt, result: string, gate?: Gate): Promise<Verdict | undefined> {
+    try {
+      await attempt.output.store(result, gate);
+      return undefined;
+    } catch (error) {
+      if (attempt.held.loss || hasCode(error, "lock_lost")) return this.#verdictAfter(error, attempt.held);
+      const instead = this.#withoutValue(attempt.id, error);
+      if (concernsEveryJob(error)) this.#end(error);
+      const concernsValue = result.startsWith('"value"') && error instanceof PilgrimageError && !error.retryable && !concernsEveryJob(error);
+      return concernsValue && isField(instead) ? this.#storeAlone(attempt, instead) : "accept";
+    }
+  }
+
+  #end(error: PilgrimageError): void {
+    this.#fatal ??= error;
+    this.#stopping.abort();
+  }
+
+  /** The verdict on a job whose handler was interrupted, or whose lock is lost. */
   #verdictAfter(cause: unknown, held: Held): Retry | Snooze | Reject {
     if (cause === this.#shutdown) return new Snooze();
     if (hasCode(cause, "lock_lost")) {
@@ -265,15 +291,14 @@ export class JobWorker<T> extends Worker {
       if (held.loss === "timeout" || (held.loss !== "cancelled" && held.expiresAt <= performance.now())) this.transport.report(cause);
       return new Retry();
     }
-    if (cause instanceof AuthError || hasCode(cause, "topic_not_found", "conflict", "route_not_found")) {
-      this.#fatal ??= cause;
-      this.#stopping.abort();
-      // The job must outlast any number of restarts of such a worker. A cluster below level 8 cannot snooze it.
-      if (cause.code !== "conflict" && cause.code !== "route_not_found") return new Snooze();
-    } else this.transport.report(cause);
+    if (concernsEveryJob(cause)) {
+      this.#end(cause);
+      // The job must outlast any number of restarts of such a worker.
+      return new Snooze();
+    }
+    this.transport.report(cause);
     if (!(cause instanceof PilgrimageError)) return new Retry(undefined, { reason: described(cause) });
-    // Callers see the reason, and the error's own message has the node's address.
-    const reason = `the progress or result cannot be stored: ${cause.problem?.detail ?? cause.code}`;
+    const reason = `the progress cannot be stored: ${detailOf(cause)}`;
     return cause.status === 413 || cause.code === "invalid_record" ? new Reject(reason) : new Retry(undefined, { reason });
   }
 }

@@ -1,4 +1,4 @@
-import { isBytes } from "./bytes.js";
+import { exact, isBytes } from "./bytes.js";
 import type { Client, PublishOptions } from "./client.js";
 import type { Consumers } from "./consumers.js";
 import { hasCode } from "./errors.js";
@@ -6,13 +6,13 @@ import { IN_WORKERD } from "./host.js";
 import type { RunningJob } from "./job_attempt.js";
 import { type JobEvent, jobEvents, type JobStateEvent } from "./job_events.js";
 import { checkedId, jobId, type JobInfo, jobInfo } from "./job_info.js";
-import { WAIT_MAX } from "./job_waits.js";
+import { LONG_WAIT } from "./job_feeds.js";
 import { JobWorker, type JobWorkOptions } from "./job_worker.js";
 import { PAGE_MAX } from "./messages.js";
 import { integer, onlyOptions, pathOf } from "./options.js";
 import { longPoll } from "./polls.js";
 import { RECORD_OPTIONS } from "./records.js";
-import { Write } from "./shared_writes.js";
+import { Write } from "./lane.js";
 import type { Sharing } from "./sharing.js";
 import { type Duration, durationText, milliseconds, sleep } from "./time.js";
 import { baseUrls, type Call, queryString, type Transport } from "./transport.js";
@@ -85,8 +85,12 @@ export class Jobs {
     this.#replacedPublish = replacedPublish;
   }
 
-  /** Stores a job as `client.publish` stores a record, and returns its id. A topic that the queue does not read is refused. */
-  async submit(value: unknown, options: SubmitOptions = {}): Promise<string> {
+  /** Stores a job as `client.publish` stores a record, and returns its id. It creates a missing queue, and refuses a topic that the queue does not read. */
+  submit(value: unknown, options: SubmitOptions = {}): Promise<string> {
+    return this.#transport.writes.track(this.#submit(value, options));
+  }
+
+  async #submit(value: unknown, options: SubmitOptions): Promise<string> {
     onlyOptions(options, SUBMIT_OPTIONS);
     const { topic = this.#queue, ...record } = options;
     const publish = this.#replacedPublish();
@@ -110,10 +114,10 @@ export class Jobs {
     const deadline = performance.now() + wait;
     if (wait === 0) return this.#poll(id, deadline, signal);
     const token = this.#transport.callerToken();
-    const waited = await this.#sharing.waits(this.#path, id.slice(0, id.indexOf(":")), token && (await token)).wait(id, wait, signal);
-    if (typeof waited === "object") return jobInfo(waited);
+    const update = await this.#sharing.waits(this.#path, id.slice(0, id.indexOf(":")), token && (await token)).wait(id, wait, signal);
+    if (typeof update === "object") return jobInfo(update);
     // Shared requests tell only of endings.
-    return waited === "alone" ? this.#poll(id, deadline, signal) : this.#sharing.gate.pass(() => this.#poll(id, deadline, signal), signal);
+    return update === "alone" ? this.#poll(id, deadline, signal) : this.#sharing.gate.pass(() => this.#poll(id, deadline, signal), signal);
   }
 
   /** Waits for one job in requests of its own. */
@@ -135,11 +139,11 @@ export class Jobs {
     };
     for (;;) {
       try {
-        const job = await longPoll(left(WAIT_MAX), signal, poll, (job) => Number(job.ended));
-        if (job.ended || left(WAIT_MAX) === 0) return job;
+        const job = await longPoll(left(LONG_WAIT), signal, poll, (job) => Number(job.ended));
+        if (job.ended || left(LONG_WAIT) === 0) return job;
         await sleep(left(POLL_BACKOFF), signal);
       } catch (error) {
-        if (left(WAIT_MAX) === 0) throw error;
+        if (left(LONG_WAIT) === 0) throw error;
         await this.#transport.survive(error, signal);
       }
       signal?.throwIfAborted();
@@ -163,7 +167,7 @@ export class Jobs {
   async list(options: ListOptions = {}): Promise<JobPage | JobInfo[]> {
     onlyOptions(options, ["state", "key", "limit", "pageToken"]);
     const limit = integer("limit", options.limit ?? 100, 1, Number.MAX_SAFE_INTEGER);
-    const [state, key] = [options.state?.toString(), options.key];
+    const [state, key] = [options.state?.toString(), exact("the key", options.key)];
     // A key that is missing by mistake must not list the jobs of all users.
     if ("key" in options && typeof key !== "string" && !isBytes(key)) throw new TypeError("the key must be a string or a Uint8Array; leave it out to list the jobs of all keys");
     // The names decide, as in the overloads.

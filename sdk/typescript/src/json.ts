@@ -6,11 +6,17 @@ import { isDate } from "./time.js";
 const DEPTH_MAX = 128;
 
 /** As `JSON.stringify`, but writes bigints, and refuses what that would silently change into `null` or `{}`. */
-export function stringify(value: unknown, depth = 0): string {
+export const stringify = (value: unknown): string => write(value, false, 0);
+
+/** As `stringify`, but `undefined` and invalid Dates become `null`. Handlers return them without meaning to, as from `Promise.all`. */
+export const stringifyOutput = (value: unknown): string => write(value, true, 0);
+
+function write(value: unknown, isOutput: boolean, depth: number): string {
   if (typeof value === "object" && typeof (value as Date | null)?.toJSON === "function" && !ArrayBuffer.isView(value)) {
-    if (isDate(value) && Number.isNaN(value.getTime())) throw new TypeError("an invalid Date cannot be written as JSON");
+    if (!isOutput && isDate(value) && Number.isNaN(value.getTime())) throw new TypeError("an invalid Date cannot be written as JSON");
     value = (value as Date).toJSON();
   }
+  if (isOutput && value === undefined) return "null";
   if (typeof value === "string") return JSON.stringify(value);
   if (typeof value === "bigint" || typeof value === "boolean" || value === null) return String(value);
   if (typeof value === "number" && Number.isFinite(value)) {
@@ -19,13 +25,13 @@ export function stringify(value: unknown, depth = 0): string {
   }
   if (typeof value !== "object") throw new TypeError(`${typeof value === "function" ? "a function" : String(value)} cannot be written as JSON`);
   if (depth >= DEPTH_MAX) throw new TypeError(`the value is circular, or nested more than ${DEPTH_MAX} deep`);
-  if (Array.isArray(value)) return `[${Array.from(value, (item) => stringify(item, depth + 1)).join(",")}]`;
+  if (Array.isArray(value)) return `[${Array.from(value, (item) => write(item, isOutput, depth + 1)).join(",")}]`;
   const kind = Object.prototype.toString.call(value);
   if (kind !== "[object Object]") throw new TypeError(`a ${kind.slice(8, -1)} cannot be written as JSON`);
   let fields = "";
   for (const name of Object.keys(value)) {
     const field = (value as Record<string, unknown>)[name];
-    if (field !== undefined) fields += `${fields && ","}${JSON.stringify(name)}:${stringify(field, depth + 1)}`;
+    if (field !== undefined) fields += `${fields && ","}${JSON.stringify(name)}:${write(field, isOutput, depth + 1)}`;
   }
   return `{${fields}}`;
 }

@@ -1,7 +1,8 @@
 // A web page's stream of records: server-sent events, with the renewal of tokens and the failover that `EventSource` lacks.
 
-import { connectionError, hasCode, PilgrimageError, responseError } from "./errors.js";
+import { connectionError, PilgrimageError, responseError } from "./errors.js";
 import { events, isEventStream } from "./event_stream.js";
+import { isSignalOfHost, uncached } from "./http.js";
 import { parse } from "./json.js";
 import { onlyOptions, pathOf } from "./options.js";
 import { deserialise, type StoredRecord } from "./records.js";
@@ -91,6 +92,7 @@ export class LiveStream<T = unknown> implements AsyncIterable<StoredRecord<T>> {
         refusals = 0;
       } catch (error) {
         if (signal?.aborted) return;
+        if (isSignalOfHost(error)) throw error;
         // Without credentials, the error is that of the page's own function.
         const refusal = credentials && error instanceof PilgrimageError && !error.retryable ? error : undefined;
         // The first 401 is an expiry. After it, each node gets a new token: one that is cut off may not know its issuer.
@@ -107,28 +109,17 @@ export class LiveStream<T = unknown> implements AsyncIterable<StoredRecord<T>> {
 
   /** Returns when a stream that the node has accepted ends. */
   async *#connection(url: string, credentials: Record<string, string>): AsyncGenerator<StoredRecord<T>, void> {
-    const { onGap } = this.#options;
-    try {
-      yield* this.#request(url, credentials, onGap);
-    } catch (error) {
-      // A node of 0.5.0 refuses the parameter, and reports a gap as an error.
-      if (!(hasCode(error, "invalid_request") && error.problem?.detail.includes("trimmed"))) throw error;
-      yield* this.#request(url, credentials);
-    }
-  }
-
-  async *#request(url: string, credentials: Record<string, string>, onGap?: (gap: Gap) => unknown): AsyncGenerator<StoredRecord<T>, void> {
-    const { signal, decode } = this.#options;
+    const { signal, decode, onGap } = this.#options;
     signal?.throwIfAborted();
     const what = `GET ${url}${this.#path}`;
     const controller = new AbortController();
     const abort = () => controller.abort();
-    const failed = (cause: unknown) => Promise.reject(connectionError(what, cause));
+    const failed = (cause: unknown) => Promise.reject(isSignalOfHost(cause) ? cause : connectionError(what, cause));
     const cancel = after(CONNECT_TIMEOUT, abort);
     signal?.addEventListener("abort", abort);
     try {
       // In a header, the token stays out of the logs of proxies.
-      const init = { headers: { accept: "text/event-stream", ...credentials }, signal: controller.signal };
+      const init = { ...uncached(), headers: { accept: "text/event-stream", ...credentials }, signal: controller.signal };
       const query = queryString({ from: this.#position, decode, trimmed: onGap ? "skip" : undefined });
       const response = await fetch(url + this.#path + query, init).catch(failed);
       if (!isEventStream(response)) throw responseError(what, response.status, await response.text().catch(failed));

@@ -1,13 +1,11 @@
-import type { Completion, Held, Verdict } from "./acknowledgements.js";
+import type { Held, Verdict } from "./acknowledgements.js";
 import { lockLost } from "./errors.js";
-import { isFailure, outcomeOf, Retry, Snooze, snooze } from "./outcomes.js";
+import { isFailure, outcomeOf } from "./outcomes.js";
 import { withSignal } from "./signals.js";
 import { inTraceOf } from "./trace.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
 import { acquiredMessage, type Message, Worker } from "./worker.js";
-
-const LAST_CALL = { timeout: 2000, retryFor: 0 };
 
 /** The worker of `queue.work`. It accepts a message when its handler returns, and lets handlers finish at a shutdown. */
 export class MessageWorker<T> extends Worker {
@@ -35,17 +33,6 @@ export class MessageWorker<T> extends Worker {
       if (isFailure(error)) this.transport.report(error);
       return outcomeOf(error);
     }
-  }
-
-  /** A snooze uses up no delivery. Older nodes refuse it and get a release, so a message at its last delivery is handled instead. */
-  protected async turnAway(messages: wire.Message[], hasWaited: boolean): Promise<Array<Completion | undefined>> {
-    if (!hasWaited) return [];
-    const queue = await this.transport.json<wire.Queue>("GET", this.path, LAST_CALL).catch(() => undefined);
-    const goesBack = ({ attempt }: wire.Message) => attempt < (queue?.max_deliveries ?? 0);
-    if (!messages.some(goesBack)) return [];
-    const body: wire.AcknowledgeRequest = { snooze: messages.filter(goesBack).map(({ token }) => snooze(token, new Snooze())) };
-    const snoozed = this.transport.send("POST", `${this.path}/acknowledge`, { ...LAST_CALL, body }).then(() => undefined, () => new Retry(0));
-    return messages.map((message) => (goesBack(message) ? () => snoozed : undefined));
   }
 
   protected onLost({ token, controller }: Held): void {

@@ -38,6 +38,7 @@ type Letters = ReadonlyArray<wire.DeadLetterId>;
 
 /** @internal */
 export const PAGE_MAX = 1000;
+const REDRIVEN_DEFAULT = 1000;
 
 /** The pause, keys, single messages and dead letters of a queue or a push subscription. */
 export class Messages {
@@ -99,8 +100,14 @@ export class Messages {
   /** Delivers the chosen dead letters again, or else up to `max` of all (default: 1,000), and returns how many. Warns if letters remain. */
   async redrive(which: Letters | { max?: number | undefined } = {}): Promise<number> {
     if (Symbol.iterator in which) return (await this.#onLetters<wire.Redriven>("redrive", which))?.redriven ?? 0;
-    const body: wire.RedriveRequest = which;
-    return (await this.#transport.json<wire.Redriven>("POST", `${this.#path}/redrive`, { body, unsafe: true })).redriven;
+    for (let total = 0, until = "now"; ; ) {
+      const body: wire.RedriveRequest = { ...which, max: (which.max ?? REDRIVEN_DEFAULT) - total };
+      const headers = { "pilgrimage-until": until };
+      const done: wire.Redriven = await this.#transport.json<wire.Redriven>("POST", `${this.#path}/redrive`, { headers, body, unsafe: true });
+      total += done.redriven;
+      if (!done.until) return total;
+      until = done.until;
+    }
   }
 
   /** Discards the chosen dead letters, and returns how many were neither discarded nor redriven before. */

@@ -61,8 +61,9 @@ export class Queue extends Messages {
     this.#path = pathOf("queues", name);
   }
 
-  /** Creates the queue, or changes the settings that are given. */
-  async configure(settings: QueueSettings = {}): Promise<QueueInfo> {
+  /** Creates the queue, or changes the settings that are given. Removing a topic with unfinished messages needs `force`. */
+  async configure(settings: QueueSettings = {}, options: { force?: boolean | undefined } = {}): Promise<QueueInfo> {
+    onlyOptions(options, ["force"]);
     const body = toSnake<wire.QueuePatch>({
       ...settings,
       lock: durationText("lock", settings.lock),
@@ -70,7 +71,7 @@ export class Queue extends Messages {
       maxBackoff: durationText("maxBackoff", settings.maxBackoff),
       start: startText(settings.start),
     });
-    return toCamel(await this.#transport.json<wire.Queue>("PUT", this.#path, { body }));
+    return toCamel(await this.#transport.json<wire.Queue>("PUT", this.#path, { query: options, body }));
   }
 
   /** The settings and the message counts. */
@@ -127,6 +128,6 @@ export class Queue extends Messages {
 
   async #acknowledge(body: wire.AcknowledgeRequest): Promise<string[]> {
     if (Object.values(body).every((entries) => entries.length === 0)) return [];
-    return (await this.#transport.json<wire.Acknowledged>("POST", `${this.#path}/acknowledge`, { body })).lost;
+    return (await this.#transport.writes.track(this.#transport.json<wire.Acknowledged>("POST", `${this.#path}/acknowledge`, { body }))).lost;
   }
 }

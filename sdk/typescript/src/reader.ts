@@ -1,4 +1,4 @@
-import { isBytes, toBytes } from "./bytes.js";
+import { isBytes, keyBytes } from "./bytes.js";
 import { integer, onlyOptions, pathOf } from "./options.js";
 import { longPoll } from "./polls.js";
 import { deserialise, EXACT_VALUES, type StoredRecord } from "./records.js";
@@ -17,6 +17,8 @@ export interface ReadOptions {
   key?: string | Uint8Array | undefined;
   /** Returns Avro and Protobuf records as JSON. */
   decode?: boolean | undefined;
+  /** Also reads the copies that a redrive has appended. */
+  redriven?: boolean | undefined;
   /** Ends the iteration. */
   signal?: AbortSignal | undefined;
 }
@@ -32,13 +34,13 @@ function offsetsOf(position: string, partition = 0): Map<number, number> {
 
 /** Reads page by page. Each names the start of the next, so a retry neither skips nor repeats a record. */
 export async function* read<T>(transport: Transport, topic: string, options: ReadOptions): AsyncGenerator<StoredRecord<T>, void> {
-  onlyOptions(options, ["start", "follow", "partition", "key", "decode", "signal"]);
-  const { follow, partition, key, decode, signal } = options;
+  onlyOptions(options, ["start", "follow", "partition", "key", "decode", "redriven", "signal"]);
+  const { follow, partition, key, decode, redriven, signal } = options;
   if (key !== undefined && typeof key !== "string" && !isBytes(key)) throw new TypeError("the key must be a string or a Uint8Array");
   const within = partition === undefined ? "" : `/partitions/${integer("partition", partition, 0, 2 ** 31)}`;
   const path = `${pathOf("topics", topic)}${within}/records`;
   const page = (from: string, wait: number) => {
-    const query = { from, limit: PAGE_RECORDS, wait: wait ? `${wait}ms` : undefined, key: key && toBytes(key), decode };
+    const query = { from, limit: PAGE_RECORDS, wait: wait ? `${wait}ms` : undefined, key: key && keyBytes(key), decode, redriven };
     return transport.json<wire.RecordPage>("GET", path, { query, headers: EXACT_VALUES, wait, signal });
   };
 

@@ -1,6 +1,6 @@
 // Conversion of records to and from their JSON form.
 
-import { fromBase64, isBinary, isBytes, toBase64, toBytes } from "./bytes.js";
+import { exact, fromBase64, isBinary, isBytes, toBase64, toBytes } from "./bytes.js";
 import { stringify } from "./json.js";
 import { integer } from "./options.js";
 import { type Duration, durationText, isDate } from "./time.js";
@@ -44,6 +44,7 @@ export interface StoredRecord<T = unknown> extends Position {
 export const EXACT_VALUES = { "pilgrimage-values": "exact" };
 
 function headerPair([name, value]: readonly [string, HeaderValue]): wire.HeaderPair {
+  exact("the header name", name);
   if (isBytes(value)) return [`${name};base64`, `base64:${toBase64(value)}`];
   if (typeof value !== "string") throw new TypeError(`the header ${name} must be a string or a Uint8Array`);
   return [name, value];
@@ -60,7 +61,7 @@ export function serialise(value: unknown, options: RecordOptions, encode: boolea
   // The text beside the value marks it as JSON: otherwise null is a tombstone, and a string is plain text.
   if (value === null || (encode && typeof value === "string")) record.value_base64 = toBase64(toBytes(stringify(value)));
 
-  if (typeof key === "string") record.key = key;
+  if (typeof key === "string") record.key = exact("the key", key);
   else if (isBytes(key)) record.key_base64 = toBase64(key);
   else if (key != null) throw new TypeError("the key must be a string or a Uint8Array");
 

@@ -2,12 +2,12 @@
 
 import { Gate } from "./gate.js";
 import { jobId } from "./job_info.js";
-import { JobRoute } from "./job_route.js";
-import { JobWaits } from "./job_waits.js";
+import { postJobs } from "./job_route.js";
+import { Feeds } from "./job_feeds.js";
 import { pathOf } from "./options.js";
 import { Recent } from "./recent.js";
 import type { Position } from "./records.js";
-import { SharedWrites } from "./shared_writes.js";
+import { Lane } from "./lane.js";
 import { Spread } from "./spread.js";
 import type { Call, Transport } from "./transport.js";
 import type * as wire from "./wire.js";
@@ -15,49 +15,50 @@ import type * as wire from "./wire.js";
 /** What the client's `token` function has returned for a call. It may depend on the caller, as through `AsyncLocalStorage`. */
 type Token = string | undefined;
 
+/** Makes the node check a plain write as a submission to this queue. */
+const asJobs = (call: Call, queuePath: string | undefined): Call =>
+  queuePath ? { ...call, headers: { ...call.headers, "pilgrimage-queue": queuePath.slice(queuePath.lastIndexOf("/") + 1) } } : call;
+
 export class Sharing {
   /** Bounds the requests of callers whose waits run out together, which would otherwise need a connection each. */
   readonly gate = new Gate(64);
-  readonly #route: JobRoute;
-  readonly #publishes = new Recent<SharedWrites<Position>>();
-  readonly #submits = new Recent<SharedWrites<string>>();
-  readonly #waits = new Recent<JobWaits>();
+  readonly #publishes = new Recent<Lane<Position>>();
+  readonly #submits = new Recent<Lane<string>>();
+  readonly #waits = new Recent<Feeds>();
 
-  constructor(private readonly transport: Transport) {
-    this.#route = new JobRoute(transport);
-  }
+  constructor(private readonly transport: Transport) {}
 
-  publishes(topic: string, encode: boolean, token: Token): SharedWrites<Position> {
+  /** With a `queuePath`, the records are jobs of that queue. */
+  publishes(topic: string, encode: boolean, token: Token, queuePath?: string): Lane<Position> {
     const path = pathOf("topics", topic);
-    return this.#publishes.get(`${path} ${encode} ${token}`, () => {
+    return this.#publishes.get(`${queuePath} ${path} ${encode} ${token}`, () => {
       const spread = new Spread();
       const onResponse: Call["onResponse"] = (headers) => spread.onResponse(headers.get("pilgrimage-partition-count"));
-      const append = (records: string[], call: Call) => this.append(path, records, { ...call, token, query: { encode }, onResponse });
-      return new SharedWrites({ append, spread, valueAt: (position) => position }, this.transport);
+      const append = (records: string[], call: Call) => this.append(path, records, { ...asJobs(call, queuePath), token, query: { encode }, onResponse });
+      return new Lane({ append, spread, valueAt: (position) => position }, this.transport);
     });
   }
 
-  submits(queuePath: string, topic: string, encode: boolean, token: Token): SharedWrites<string> {
+  submits(queuePath: string, topic: string, encode: boolean, token: Token): Lane<string> {
     const path = pathOf("topics", topic);
     return this.#submits.get(`${queuePath} ${path} ${encode} ${token}`, () => {
       const valueAt = (position: Position) => jobId(topic, position);
       const append = async (records: string[], own: Call) => {
+        if (!this.transport.mayShare()) return (await this.append(path, records, { ...asJobs(own, queuePath), token, query: { encode } })).map(valueAt);
         const waits = this.waits(queuePath, topic, token);
         const [wait, sentAt] = [waits.submitWait(), performance.now()];
         const query = { topic, encode, wait: wait > 0 && `${wait}ms` };
         const call: Call = { ...own, token, query, wait, body: `{"jobs":[${records.join(",")}]}`, hasRecords: true };
-        const response = await this.#route.post(queuePath, call);
-        // Both routes know the same idempotency key.
-        if (!response) return (await this.append(path, records, { ...call, query: { encode }, wait: 0 })).map(valueAt);
+        const response = await postJobs(this.transport, queuePath, call);
         waits.onSubmitted(response, sentAt, wait);
         return response.ids;
       };
-      return new SharedWrites({ append, valueAt }, this.transport);
+      return new Lane({ append, valueAt }, this.transport);
     });
   }
 
-  waits(queuePath: string, topic: string, token: Token): JobWaits {
-    return this.#waits.get(`${queuePath} ${topic} ${token}`, () => new JobWaits(this.transport, this.#route, queuePath, topic));
+  waits(queuePath: string, topic: string, token: Token): Feeds {
+    return this.#waits.get(`${queuePath} ${topic} ${token}`, () => new Feeds(this.transport, queuePath, topic));
   }
 
   async append(topicPath: string, records: string[], call: Call): Promise<Position[]> {

@@ -11,7 +11,7 @@ export class Spread {
   #next = Math.floor(Math.random() * 2 ** 30);
   #firstResponse: Promise<void> | undefined;
 
-  /** It stays false with a node of version 0.7.0, and with a mock. */
+  /** It stays false with a mock, and behind a proxy that drops headers. */
   get isKnown(): boolean {
     return this.#partitions > 0;
   }

@@ -12,6 +12,7 @@ export interface SubscriptionSettings extends Omit<Camel<wire.SubscriptionPatch>
   giveUpAfter?: Duration | undefined;
   /** How long the endpoint may be down before the subscription pauses, or `"never"`. */
   pauseAfter?: Duration | undefined;
+  /** Needed if a new topic has records: `"latest"` sends only new ones, `"earliest"` also the stored ones, and a time those since then. */
   start?: string | Date | undefined;
 }
 
@@ -51,8 +52,15 @@ export class Subscription extends Messages {
     this.#path = pathOf("subscriptions", name);
   }
 
-  /** Creates the subscription, or changes the settings that are given. Only the response that creates it has its `secret`. */
-  async configure(settings: SubscriptionSettings): Promise<SubscriptionInfo> {
+  /**
+   * Creates the subscription, or changes the settings that are given. Only the response that creates it has its `secret`.
+   * `filter` and `topics` replace the old ones. Dropping a condition, or a topic with undelivered records, needs `force`.
+   */
+  async configure(settings: SubscriptionSettings, options: { force?: boolean | undefined } = {}): Promise<SubscriptionInfo> {
+    onlyOptions(options, ["force"]);
+    // JSON would drop the condition, and the endpoint would get the records of all customers.
+    const unset = Object.entries(settings.filter ?? {}).find(([, value]) => value === undefined || value === null);
+    if (unset) throw new TypeError(`filter.${unset[0]} is ${unset[1]}; give it a value, or leave it out to send records regardless of it`);
     const body = toSnake<wire.SubscriptionPatch>({
       ...settings,
       timeout: durationText("timeout", settings.timeout),
@@ -63,7 +71,7 @@ export class Subscription extends Messages {
       start: startText(settings.start),
     });
     // The names of headers keep their spelling.
-    return toCamel(await this.#transport.json<wire.Subscription>("PUT", this.#path, { body: { ...body, headers: settings.headers } }));
+    return toCamel(await this.#transport.json<wire.Subscription>("PUT", this.#path, { query: options, body: { ...body, headers: settings.headers } }));
   }
 
   /** The settings, the state and the record counts. */

@@ -40,6 +40,14 @@ export function after(delay: number, action: () => void): () => void {
   return () => clearTimeout(timer);
 }
 
+/** Whether a promise that never rejects has resolved in time. */
+export function settlesWithin(promise: Promise<unknown>, timeout: number): Promise<boolean> {
+  return new Promise((resolve) => {
+    const cancel = after(timeout, () => resolve(false));
+    void promise.then(cancel).then(() => resolve(true));
+  });
+}
+
 const RESOLVED = Promise.resolve();
 
 /** Calls `action` after the code that is ready to run. Fake timers would hold up `queueMicrotask`. */

@@ -24,9 +24,10 @@ export class Topics {
     return toCamel(await this.#transport.json<wire.Topic>("GET", pathOf("topics", name)));
   }
 
-  /** Changes the settings that are given. `null` lifts a retention limit. */
-  async alter(name: string, settings: TopicSettings): Promise<TopicInfo> {
-    return toCamel(await this.#transport.json<wire.Topic>("PATCH", pathOf("topics", name), { body: toSnake<wire.TopicPatch>(settings) }));
+  /** Changes the settings that are given. `null` lifts a retention limit. `force` adds partitions even under a backlog with `keyOrdered` or `latestPerKey`. */
+  async alter(name: string, settings: TopicSettings, options: { force?: boolean | undefined } = {}): Promise<TopicInfo> {
+    onlyOptions(options, ["force"]);
+    return toCamel(await this.#transport.json<wire.Topic>("PATCH", pathOf("topics", name), { query: options, body: toSnake<wire.TopicPatch>(settings) }));
   }
 
   /** All topics, by name. */

@@ -4,11 +4,12 @@ import { hex, isBytes, toBase64, toBytes, toText } from "./bytes.js";
 import { compress, isLoopback } from "./compression.js";
 import { connectionError, NotFoundError, PilgrimageError, responseError, UnavailableError } from "./errors.js";
 import { isEventStream } from "./event_stream.js";
-import type { HttpRequest, HttpResponse } from "./http.js";
+import { type HttpRequest, type HttpResponse, isSignalOfHost } from "./http.js";
 import { chooseHttp, type HttpChoice } from "./http_choice.js";
 import { parse, stringify } from "./json.js";
 import { hasLines, Lines } from "./lines.js";
 import { onlyOptions } from "./options.js";
+import { PendingWrites } from "./pending_writes.js";
 import { onAbort } from "./signals.js";
 import { after, type Duration, milliseconds, sleep, Stopwatch } from "./time.js";
 
@@ -21,7 +22,7 @@ export interface ClientOptions {
   timeout?: Duration | undefined;
   /** For how long an operation is retried. Default: 60 s. */
   retryFor?: Duration | undefined;
-  /** How long `close` waits for running handlers, except those of `jobs.work`. Default: 20 seconds. */
+  /** How long `close` waits for running handlers, except those of `jobs.work`, and then for the writes under way. Default: 20 seconds. */
   closeTimeout?: Duration | undefined;
   /** Whether large writes and responses are compressed. Default: yes, unless all URLs are loopback. */
   compress?: boolean | undefined;
@@ -67,8 +68,6 @@ export interface Call {
   onFailure?: (error: PilgrimageError) => boolean;
   /** Called for each response, whatever its status. */
   onResponse?: (headers: HttpResponse["headers"]) => void;
-  /** Set if an earlier request for the same operation may have had an effect. */
-  isUncertain?: boolean;
   /** What `callerToken` has just returned, for the first attempt. */
   token?: string | undefined;
   /** The kind of response that is returned before its end, as the reply's `stream` or `lines`. */
@@ -135,6 +134,7 @@ function retryAfter(headers: Reply["headers"]): number {
 export class Transport {
   readonly report: (error: unknown) => void;
   readonly retryFor: number;
+  readonly writes = new PendingWrites();
   readonly #urls: string[];
   readonly #options: ClientOptions;
   readonly #http: HttpChoice;
@@ -236,7 +236,7 @@ export class Transport {
     if (compressed) format["content-encoding"] = "gzip";
     const retryFor = Math.min(call.retryFor ?? Infinity, this.retryFor);
     let node = this.#current;
-    let uncertain = call.isUncertain ?? false;
+    let uncertain = false;
     for (let attempt = 1; ; attempt++) {
       // The node and the token are chosen late, because either can fail while an attempt waits for its turn.
       const ask = async () => {
@@ -322,6 +322,7 @@ export class Transport {
       return { what, status, headers, body: NO_BODY, lines };
     } catch (cause) {
       signal?.throwIfAborted();
+      if (isSignalOfHost(cause)) throw cause;
       if (!hasTimedOut) return connectionError(what, cause);
       return new UnavailableError(`${what}: no response within ${Math.round(timeout)} ms`, { code: "timeout", outcome: "unknown", retryable: true });
     } finally {

@@ -126,6 +126,7 @@ export type Queue = QueueSettings & {
   oldest_lock_ms?: number | null;
   partitions: Array<QueuePartition>;
   paused?: boolean;
+  provisional?: boolean;
   queue: string;
   rate?: string;
   urgent?: Array<string>;
@@ -166,6 +167,7 @@ export type RedriveRequest = {
 export type Redriven = {
   more?: boolean;
   redriven: number;
+  until?: string | null;
 };
 
 export type ScheduleList = {
@@ -401,6 +403,7 @@ export type Job = {
   last_error?: string | null;
   progress?: unknown;
   result?: unknown;
+  result_error?: string | null;
   result_expired?: boolean;
   retried_as?: string | null;
   stack?: string | null;
@@ -415,10 +418,11 @@ export type JobList = {
 };
 
 export type JobCompletion = {
+  error?: string | null;
   has_progress?: boolean;
   id: string;
   token: string;
-  value: unknown;
+  value?: unknown;
 };
 
 export type Reject = {
@@ -666,8 +670,8 @@ export type SubscriptionFilter = {
   any_json?: Array<string>;
   header?: Array<string>;
   json?: Array<string>;
-  key?: string | null;
-  text?: string | null;
+  key?: string;
+  text?: string;
 };
 
 export type DeliveryAttempt = {

@@ -1,5 +1,5 @@
 import { acknowledgements, type Completion, type Held, lossOf, Result, takeBatch, timeoutFor, type Verdict } from "./acknowledgements.js";
-import { PilgrimageError } from "./errors.js";
+import { hasCode, PilgrimageError, withNeededVersion } from "./errors.js";
 import { integer } from "./options.js";
 import { Snooze } from "./outcomes.js";
 import { FEW_CONNECTIONS, longPoll } from "./polls.js";
@@ -40,8 +40,8 @@ const WAITING_MAX = 4;
 const PROMPT = 100;
 /** An acquire carries verdicts only if their locks leave time to send them to another node when it hangs. */
 const CARRIED_LOCK_MIN = 10_000;
-/** How long verdicts or results are sent separately after a request with them has failed. Older nodes refuse all of them. */
-const CARRY_BACKOFF = 60_000;
+/** How long verdicts are sent separately after an acquire with some has failed. */
+const CARRY_BACKOFF = 2000;
 
 export function acquiredMessage<T>(message: wire.Message): AcquiredMessage<T> {
   return Object.assign(deserialise<T>(message.topic, message), { token: message.token, attempt: message.attempt });
@@ -76,12 +76,11 @@ export abstract class Worker {
   #wasFull = false;
   #wereAllFull = true;
   #carriesFrom = 0;
-  #sharesResultsFrom = 0;
   #concurrency = 0;
   #options: Omit<WorkOptions, "lock"> & { lock?: string | undefined } = {};
   #failure: { error: unknown } | undefined;
   #onEnd = () => {};
-  /** The highest cluster level that a response has named. Nodes before 0.8.0 name none. */
+  /** The highest cluster level that a response has named. A mock names none, and a proxy may drop the header. */
   protected level = 0;
   protected readonly noteLevel: Call["onResponse"] = (headers) => {
     this.level = Math.max(this.level, Number(headers.get("pilgrimage-cluster-level")) || 0);
@@ -94,7 +93,7 @@ export abstract class Worker {
     this.renewals = new Renewals(transport, path, (lock) => this.renewalInterval(lock), (held) => this.onLost(held));
   }
 
-  /** Whether acquires do not wait until the backlog that the worker finds at its start has ended. */
+  /** Whether acquires do not wait until the backlog that the worker finds at its start has ended. A shutdown then handles a backlog's messages. */
   protected abstract readonly drainsFirst: boolean;
 
   /** Whether the snoozes of a shutdown wait for the acquires in flight, which would take those messages back. */
@@ -105,16 +104,13 @@ export abstract class Worker {
   /** Runs the handler. It never rejects. */
   protected abstract handle(message: wire.Message, held: Held): Promise<Verdict | Result | Completion>;
 
-  /** The verdicts on the messages that an acquire has returned during a shutdown. One without a verdict is handled. */
-  protected abstract turnAway(messages: wire.Message[], hasWaited: boolean): Promise<Array<Verdict | Completion | undefined>>;
-
   /** Called when the node reports a lock as lost, for a renewal and again for the verdict. */
   protected abstract onLost(held: Held): void;
 
   /** Called when nothing more is sent for a message. */
   protected onFinished?(held: Held): void;
 
-  protected terms?(): JobTerms | undefined;
+  protected terms?(): JobTerms;
 
   /** Runs before the first acquire. */
   protected prepare?(signal: AbortSignal | undefined): Promise<void>;
@@ -149,7 +145,6 @@ export abstract class Worker {
     const isStopping = this.#isStopping();
     if (isStopping && this.#held === 0 && this.#acquires === 0) return this.#onEnd();
     const now = performance.now();
-    if (now < this.#sharesResultsFrom) for (const held of this.#ready) if (isResult(held)) this.#sendAgain(held);
     // No message is fetched ahead. Unconfirmed verdicts are bounded too.
     const free = isStopping ? 0 : Math.min(this.#concurrency - this.#running, 2 * this.#concurrency - this.#held) - this.#covered;
     const canCarry = ({ lock }: Held) => free > 0 && lock >= CARRIED_LOCK_MIN && this.#carriesFrom <= now;
@@ -181,16 +176,17 @@ export abstract class Worker {
       const { messages, last_attempts } = await longPoll(wait, signal, (wait) => this.#exchange(max, wait, terms, batch), (page) => page.messages.length);
       this.#wasFull = messages.length === max;
       this.#wereAllFull &&= this.#wasFull;
-      const last = terms && new Set(last_attempts);
-      const held = messages.map((message) => this.#hold(message, sentAt, terms?.timeout, last?.has(message.token)));
+      const last = new Set(last_attempts);
+      const held = messages.map((message) => this.#hold(message, sentAt, terms?.timeout, last.has(message.token)));
       const hasWaited = wait > 0 && !(wasFull && performance.now() - sentAt < PROMPT);
-      const verdicts = messages.length > 0 && signal?.aborted ? await this.turnAway(messages, hasWaited) : [];
+      // A snooze uses up no delivery.
+      const isTooLate = signal?.aborted && (hasWaited || !this.drainsFirst);
       held.forEach((entry, index) => {
-        const verdict = verdicts[index];
-        if (verdict) this.#settle(entry, verdict);
+        if (isTooLate) this.#settle(entry, new Snooze());
         else void this.#handle(messages[index]!, entry);
       });
-    } catch (error) {
+    } catch (cause) {
+      const error = terms && hasCode(cause, "invalid_body") ? withNeededVersion(cause) : cause;
       await this.transport.survive(error, signal).catch((error) => (this.#failure ??= { error }));
     }
     this.#count(-1, max, wait);
@@ -217,8 +213,8 @@ export abstract class Worker {
       const acquired = await this.transport.json<wire.Acquired>("POST", `${this.path}/acquire`, call);
       this.#onAcknowledged(batch, acquired);
       return acquired;
-    } catch (error) {
-      if (!this.#blameResults(batch, error)) this.#carriesFrom = performance.now() + CARRY_BACKOFF;
+    } catch {
+      this.#carriesFrom = performance.now() + CARRY_BACKOFF;
       for (const held of batch) this.#sendAgain(held);
       return { messages: [] };
     }
@@ -233,9 +229,9 @@ export abstract class Worker {
       this.#onAcknowledged(batch, await this.transport.json<wire.Acknowledged>("POST", `${this.path}/acknowledge`, call));
     } catch (error) {
       const mayRetry = error instanceof PilgrimageError && error.retryable;
-      if (hasResults) this.#blameResults(batch, error);
-      else if (mayRetry) await this.transport.survive(error, this.#options.signal);
-      else this.transport.report(error);
+      // Results go to the routes of their jobs, which retry and report the error.
+      if (!hasResults && mayRetry) await this.transport.survive(error, this.#options.signal);
+      else if (!hasResults) this.transport.report(error);
       for (const held of batch) {
         // A verdict is worth sending for as long as its lock lasts, but must not hold up a shutdown.
         if (hasResults || (mayRetry && !held.loss && performance.now() < held.expiresAt && !this.#isStopping())) this.#sendAgain(held);
@@ -260,20 +256,13 @@ export abstract class Worker {
     }
   }
 
-  /** A node before 0.8.0 refuses a request with results, although it takes the other verdicts. */
-  #blameResults(batch: Held[], error: unknown): boolean {
-    if (!(error instanceof PilgrimageError) || error.retryable || !batch.some(isResult)) return false;
-    this.#sharesResultsFrom = performance.now() + CARRY_BACKOFF;
-    return true;
-  }
-
   #sendAgain(held: Held): void {
     this.#ready.delete(held);
     this.renewals.add(held);
     this.#settle(held, held.verdict instanceof Result ? held.verdict.storeAlone : held.verdict);
   }
 
-  #hold({ token, lock_ms: lock }: wire.Message, askedAt: number, timeout: string | undefined, isLastAttempt: boolean | undefined): Held {
+  #hold({ token, lock_ms: lock }: wire.Message, askedAt: number, timeout: string | undefined, isLastAttempt: boolean): Held {
     const now = performance.now();
     const renewAt = now + this.renewalInterval(lock);
     const held: Held = { token, lock, renewAt, expiresAt: now + lock, controller: new AbortController(), verdict: undefined, askedAt, timeout, isLastAttempt };

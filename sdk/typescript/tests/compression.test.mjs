@@ -69,9 +69,9 @@ describe("compression", () => {
     assert.deepEqual(await values(new Client(node.url, { compress: true }), "output"), [value]);
   });
 
-  test("a body is compressed if it is large and every release accepts it", async () => {
+  test("a body is compressed if it is large", async () => {
     const [mixed, uniform] = [range(5).map(() => text(MIB / 2)), Array(5).fill("0".repeat(MIB / 2))];
-    for (const [all, expected] of [[[text(2048)], false], [mixed, true], [[...uniform, ...mixed], false]]) {
+    for (const [all, expected] of [[[text(2048)], false], [[...uniform, ...mixed], true]]) {
       const [{ client, encodings }, topic] = [observed(node.url, { compress: true }), text(16)];
       const producer = client.producer(topic, { linger: "1h", batchBytes: 6 * MIB });
       for (const value of all) await producer.send(value, { key: "key" });

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { before, describe, test } from "node:test";
 import { Client, Reject, Retry, TOMBSTONE } from "pilgrimage-client";
-import { fill, http, intercepting, losingResponses, range, sorted, start, stopNodesAfterwards, until, values } from "./support.mjs";
+import { collect, fill, http, intercepting, losingResponses, range, sorted, start, stopNodesAfterwards, until, values } from "./support.mjs";
 
 for (const refusal of [undefined, 400, 503]) {
   test(`verdicts go with the next acquire unless that fails: status ${refusal ?? 200}`, async () => {
@@ -93,6 +93,8 @@ describe("queues and groups", { concurrency: 4 }, () => {
     assert.deepEqual(new Set(letters.map((letter) => letter.value)), new Set([null, TOMBSTONE]));
     assert.match(letters[0].headers["dead-letter-reason"], /xéé/);
     assert.equal(await queue.redrive(), 2);
+    assert.equal((await collect(client.read("failing"))).length, 3);
+    assert.equal((await collect(client.read("failing", { redriven: true }))).length, 5);
   });
 
   test("a delay holds a message back", async () => {

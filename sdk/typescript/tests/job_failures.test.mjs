@@ -72,12 +72,12 @@ describe("stopped and failed jobs", { concurrency: 8 }, () => {
     assert.deepEqual([(await endings())[0].state, seen], ["dead", [false, false, true]]);
   });
 
-  test("a worker sends no new field until it has seen the cluster's level", async (t) => {
-    const { endings } = await filled("older", [1]);
+  test("a worker asks for last attempts and sends stack traces although no response names the cluster's level", async (t) => {
+    const { endings } = await filled("unnamed", [1]);
     let sent = "";
-    work(t, "older", (job) => fail(`${job.isLastAttempt}`), { timeout: "1h" }, { fetch: (url, init) => ((sent += init.body), withoutLevel(url, init)) });
-    assert.equal((await endings())[0].lastError, "Error: undefined");
-    assert.doesNotMatch(sent, /timeout|stack|last_attempts/);
+    work(t, "unnamed", (job) => fail(`${job.isLastAttempt}`), {}, { fetch: (url, init) => ((sent += init.body), withoutLevel(url, init)) });
+    assert.equal((await endings())[0].lastError, "Error: true");
+    assert.match(sent, /"last_attempts".*"stack"/);
   });
 
   test("a failed job has its stack trace with the causes, and any thrown value gets its verdict", async (t) => {

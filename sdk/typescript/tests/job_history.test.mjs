@@ -44,7 +44,7 @@ describe("lists, retries and the states of jobs", { concurrency: 4 }, () => {
     assert.deepEqual([job.key, job.input, job.result, (await jobs.get(id)).retriedAs], ["ada", "question", "answer", job.id]);
     assert.ok(job.submittedAt <= job.startedAt && job.startedAt <= job.endedAt, JSON.stringify(job));
     await assert.rejects(jobs.retry(job.id), ConflictError);
-    assert.equal((await collect(client.read("retried"))).length, 2);
+    assert.equal((await collect(client.read("retried", { redriven: true }))).length, 2);
   });
 
   test("the events tell that a job has started, and until when it waits for a retry", async () => {

@@ -5,7 +5,7 @@ export const forever = () => new Promise(() => {});
 export const untilStopped = async ({ signal }) => signal.aborted || once(signal, "abort");
 export const ended = (jobs, id) => jobs.get(id, { wait: "2m" });
 
-/** A `fetch` that hides the cluster's level, as a node of version 0.7.0 does. Only the worker then enforces a timeout. */
+/** A `fetch` that hides the cluster's level, as a mock or a proxy that drops headers does. */
 export async function withoutLevel(url, init) {
   const response = await fetch(url, init);
   const copy = new Response(response.body, response);

@@ -68,18 +68,6 @@ describe("jobs", { concurrency: 8 }, () => {
     assert.equal((await ended(jobs, id)).result, "\\ud83d \ufffd");
   });
 
-  test("a result is null if there is none, and one that cannot be stored rejects its job", async (t) => {
-    const results = { nothing: undefined, map: new Map(), large: "x".repeat(5 << 20), huge: "x".repeat(11 << 20) };
-    const jobs = client.jobs("results");
-    const ids = await Promise.all(Object.keys(results).map((name) => jobs.submit(name)));
-    work(t, "results", ({ value }) => results[value]);
-    const [nothing, ...rejected] = await Promise.all(ids.map((id) => ended(jobs, id)));
-    assert.deepEqual([nothing.state, nothing.result], ["done", null]);
-    assert.deepEqual(rejected.map(({ state, attempt }) => [state, attempt]), Array(3).fill(["dead", 1]));
-    assert.match(rejected[0].lastError, /a Map cannot be written as JSON/);
-    for (const { lastError } of rejected.slice(1)) assert.match(lastError, /cannot be stored: .*(bytes|large)/);
-  });
-
   test("progress waits while a mebibyte is not stored", async (t) => {
     let [reported, isHeld, isOpen] = [0, false, false];
     const fetch = intercepting(async ({ path }, forward) => {
@@ -137,27 +125,18 @@ describe("jobs", { concurrency: 8 }, () => {
     assert.deepEqual((await client.queue("plain").acquire({ wait: "30s" })).map(({ value }) => value), ["next"]);
   });
 
-  for (const [status, code, message, topic] of [[404, "route_not_found", /0\.7\.0/, "other"], [409, "conflict", /says the test/, "q"]]) {
-    test(`a worker outlasts an outage, and acquires nothing from a cluster without jobs: ${code}`, async () => {
+  test("a worker of an older node names the needed version", async () => {
+    const script = [problem(404, "group_not_found"), problem(404, "route_not_found"), problem(400, "invalid_body")];
+    await assert.rejects(new Client(node.url, { fetch: async () => script.shift() }).jobs("q").work(forever), { name: "InvalidError", message: /0\.8\.0 or later/ });
+  });
+
+  for (const [status, code, topic] of [[409, "conflict", "other"], [404, "topic_not_found", "q"]]) {
+    test(`a worker outlasts an outage, and acquires nothing if it cannot store results: ${code}`, async () => {
       const queue = topic === "q" ? problem(404, "group_not_found") : Response.json({ topics: [topic] });
       const [script, seen] = [[problem(503, "not_ready"), queue, problem(status, code)], []];
       const fetch = intercepting(({ path }) => (seen.push(path), script.shift() ?? problem(400, "invalid_request")));
-      await assert.rejects(new Client(node.url, { fetch, retryFor: 0, onError() {} }).jobs("q").work(forever), { code, message });
+      await assert.rejects(new Client(node.url, { fetch, retryFor: 0, onError() {} }).jobs("q").work(forever), { code, message: /says the test/ });
       assert.deepEqual(seen, ["/v1/queues/q", "/v1/queues/q", `/v1/queues/q/jobs/${topic}:2147483647:0:0/progress`]);
-    });
-  }
-
-  for (const [status, code, maxDeliveries] of [[404, "route_not_found", 2], [409, "conflict", 2], [403, "forbidden", 1]]) {
-    test(`a later refusal that every job would meet ends the worker: ${code}`, async () => {
-      await client.queue(code).configure({ maxDeliveries, backoff: "1m", lock: "1h" });
-      const id = await client.jobs(code).submit(1);
-      const fetch = intercepting(async ({ path, body }, forward) => {
-        const refused = body?.acknowledge?.complete?.map(({ token }) => ({ token, problem: { status, code } }));
-        if (refused) return Response.json({ messages: [], lost: [], refused });
-        return path.endsWith("result") ? problem(status, code) : forward();
-      });
-      await assert.rejects(new Client(node.url, { fetch }).jobs(code).work(() => "result", { signal: AbortSignal.timeout(60_000) }), { code });
-      assert.equal((await client.jobs(code).get(id)).state, "retrying");
     });
   }
 
@@ -181,7 +160,7 @@ describe("jobs", { concurrency: 8 }, () => {
     const handlers = { hangs: forever, stops: (job) => untilStopped(job).then(() => "partial"), fails: () => Promise.reject(new Error("out of paper")) };
     const jobs = client.jobs("failures");
     for (const name in handlers) await jobs.submit(name);
-    const { errors } = work(t, "failures", (job) => handlers[job.value](job), { timeout: 100 }, { fetch: withoutLevel });
+    const { errors } = work(t, "failures", (job) => handlers[job.value](job), { timeout: 100 });
     await until("three failures", async () => (await jobs.list()).filter(({ state }) => state === "retrying").length === 3);
     const timedOut = "TimeoutError: the job ran longer than its timeout of 100 ms";
     assert.deepEqual((await jobs.list()).map(({ lastError }) => lastError), [timedOut, timedOut, "Error: out of paper"]);

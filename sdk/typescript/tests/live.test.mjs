@@ -83,14 +83,6 @@ describe("browser tokens", () => {
     assert.deepEqual(gaps, Array(2).fill({ partition: 0, from: 1, to: 2 }));
   });
 
-  test("a stream with onGap reads from a node that cannot skip, and throws at a gap", async (context) => {
-    const options = { ...(await overtaken("older")), onGap() {} };
-    const forward = fetch;
-    context.mock.method(globalThis, "fetch", (url, init) => forward(String(url).replace("trimmed=", "trimmed_is_unknown="), init));
-    assert.equal((await first(new LiveStream(node.url, "older", { ...options, start: "earliest" }))).value, 2);
-    await assert.rejects(first(new LiveStream(node.url, "older", options)), { code: "offset_trimmed" });
-  });
-
   test("an EventSource polyfill resumes with lastEventId", async (context) => {
     // The polyfill looks for `fetch` on a browser's global object.
     globalThis.self ??= globalThis;

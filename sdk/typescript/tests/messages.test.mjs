@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { before, describe, test } from "node:test";
 import { Client, NotFoundError, Reject, Retry, TOMBSTONE } from "pilgrimage-client";
-import { collect, fill, http, start, stopNodesAfterwards, until } from "./support.mjs";
+import { collect, fill, http, serve, start, stopNodesAfterwards, until } from "./support.mjs";
 
 // Outside the project, so that the other suites show that the client works without it.
 const require = createRequire(`${process.env.OPENTELEMETRY}/`);
@@ -87,10 +87,26 @@ describe("single messages and trace context", () => {
     assert.deepEqual(warn.mock.calls.map((call) => /dead letters remain/.test(call.arguments[0])), [true]);
   });
 
+  test("a large redrive takes several requests", async (t) => {
+    const [requests, responses] = [[], [{ redriven: 2, more: true, until: "9.4" }, { redriven: 1 }]];
+    const url = await serve(t, (request, body, response) => {
+      requests.push([request.headers["pilgrimage-until"], JSON.parse(body)]);
+      response.end(JSON.stringify(responses.shift()));
+    });
+    assert.equal(await new Client(url).queue("queue").redrive({ max: 5 }), 3);
+    assert.deepEqual(requests, [["now", { max: 5 }], ["9.4", { max: 3 }]]);
+  });
+
+  test("a filter whose condition is unset is refused", async () => {
+    for (const filter of [{ key: undefined }, { key: null }, { key: "ada", header: undefined }]) {
+      await assert.rejects(client.subscription("unset").configure({ topics: ["unset"], url: `${node.url}/healthz`, filter }), /^TypeError: filter\.\w+ is/);
+    }
+  });
+
   test("a subscription lists its attempts and sends again", async () => {
     const hook = client.subscription("again");
     // The node refuses a POST to this route.
-    const created = await hook.configure({ topics: ["again"], url: `${node.url}/healthz`, backoff: "1h", maxDeliveries: 2, pauseAfter: "1d", stableIds: true, filter: { anyHeader: ["type:a", "type:b"] } });
+    const created = await hook.configure({ topics: ["again"], url: `${node.url}/healthz`, backoff: "1h", maxDeliveries: 2, pauseAfter: "1d", filter: { anyHeader: ["type:a", "type:b"] } });
     assert.deepEqual([created.pauseAfterMs, created.stableIds, created.filter], [86_400_000, true, { anyHeader: ["type:a", "type:b"] }]);
     const { partition, offset } = await client.publish("again", "a", { headers: { type: "b" } });
     await until("a backoff", async () => (await hook.describe()).counts.delayed === 1);

@@ -7,12 +7,6 @@ export function refuse(response, status, code, more) {
   response.writeHead(status, { "content-type": "application/problem+json" }).end(JSON.stringify(problem));
 }
 
-/** Refuses what a node of version 0.7.0 does not know. */
-export function asOldNode({ method, route, body, response, forward }) {
-  if (method === "POST" && route === "jobs") return refuse(response, 405, "method_not_allowed");
-  return (body?.acknowledge ?? body)?.complete ? refuse(response, 400, "invalid_body") : forward();
-}
-
 /**
  * A proxy that lists its requests in `seen`, and those without a whole response in `open`.
  * `handle` gets each, and may call `forward` to stream the node's response, or `hold` to pass it on only at its end.

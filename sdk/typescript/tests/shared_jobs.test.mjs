@@ -2,8 +2,8 @@ import assert from "node:assert/strict";
 import { getEventListeners } from "node:events";
 import { before, describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client, NotFoundError, Reject } from "pilgrimage-client";
-import { asOldNode, proxy, refuse } from "./proxy.mjs";
+import { Client, NotFoundError } from "pilgrimage-client";
+import { proxy, refuse } from "./proxy.mjs";
 import { collect, range, sorted, start, stopClock, stopNodesAfterwards, until } from "./support.mjs";
 
 const ended = (jobs, id, signal) => jobs.get(id, { wait: "2m", signal });
@@ -75,16 +75,16 @@ describe("shared waits, results and verdicts", { concurrency: 2 }, () => {
     assert.equal(most, 1);
   });
 
-  test("a result that is too large for its topic fails only its own job", async (t) => {
+  test("a result that is too large for its topic costs no other job its result", async (t) => {
     await client.topics.create("sizes.results", { maxRecordBytes: 2000 });
     const { url, seen } = await proxy(t, node);
     const jobs = client.jobs("sizes");
     const ids = await Promise.all([1, 3000, 1].map((size) => jobs.submit(size)));
     const worker = new Client(url, { onError() {} });
     const running = worker.jobs("sizes").work(({ value }) => "x".repeat(value), { concurrency: 3 });
-    const states = (await Promise.all(ids.map((id) => ended(jobs, id)))).map(({ state }) => state);
+    const endings = (await Promise.all(ids.map((id) => ended(jobs, id)))).map(({ state, result }) => result ?? state);
     await Promise.all([worker.close(), running]);
-    assert.deepEqual([states, seen.map(resultsIn).find(({ length }) => length).length], [["done", "dead", "done"], 3]);
+    assert.deepEqual([endings, seen.map(resultsIn).find(({ length }) => length).length], [["x", "done", "x"], 3]);
   });
 
   test("the result of a cancelled job is dropped, and its place is freed", async () => {
@@ -98,20 +98,14 @@ describe("shared waits, results and verdicts", { concurrency: 2 }, () => {
     assert.deepEqual([state, result], ["cancelled", undefined]);
   });
 
-  for (const [name, isOld] of Object.entries({ old: () => true, mixed: (count) => count % 3 === 0 })) {
-    test(`jobs run on ${name} nodes, and other verdicts still travel with acquires`, async (t) => {
-      const { url, seen, open } = await proxy(t, node, (request) => (isOld(seen.length) ? asOldNode(request) : request.forward()));
-      const jobs = new Client(url).jobs(name);
-      const handler = ({ value }) => (value === "bad" ? Promise.reject(new Reject("no")) : value);
-      await working(url, "jobs", name, handler, { concurrency: 2 }, async () => {
-        for (const value of range(12)) assert.equal(await call(jobs, value), value);
-        // Unconfirmed results could leave the worker no place to acquire for.
-        await until("the results' responses", () => ![...open].some(({ route }) => route === "result"));
-        assert.equal((await ended(jobs, await jobs.submit("bad"))).state, "dead");
-      });
-      assert.deepEqual([seen.filter(({ body }) => body?.acknowledge?.reject).length, (await collect(client.read(name))).length], [1, 13]);
+  test("results take their jobs' own routes after the requests that carry them are refused", async (t) => {
+    const hasResults = (body) => (body?.acknowledge ?? body)?.complete;
+    const { url } = await proxy(t, node, ({ body, response, forward }) => (hasResults(body) ? refuse(response, 400, "invalid_body") : forward()));
+    const jobs = new Client(url).jobs("uncarried");
+    await working(url, "jobs", "uncarried", ({ value }) => value, { concurrency: 2 }, async () => {
+      for (const value of range(12)) assert.equal(await call(jobs, value), value);
     });
-  }
+  });
 
   test("callers who come one after another wait in a few requests", async (t) => {
     let most = 0;

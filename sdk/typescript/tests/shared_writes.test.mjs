@@ -1,10 +1,11 @@
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
 import { execFile } from "node:child_process";
+import { readFileSync } from "node:fs";
 import { before, describe, test } from "node:test";
 import { promisify } from "node:util";
 import { Client, InvalidError } from "pilgrimage-client";
-import { asOldNode, proxy, refuse } from "./proxy.mjs";
+import { proxy, refuse } from "./proxy.mjs";
 import { collect, http, range, sorted, start, stopClock, stopNodesAfterwards, until, values } from "./support.mjs";
 
 const outcomes = async (calls) => (await Promise.allSettled(calls)).map(({ reason }) => reason?.code ?? reason ?? "stored");
@@ -28,6 +29,45 @@ describe("shared writes", () => {
     assert.deepEqual(sorted(sizes(seen)), [2, 8]);
   });
 
+  test("close waits for the writes under way, also through a retry, but not for a wait", async (t) => {
+    const id = await client.jobs("closing").submit("held");
+    const [held, unrefused] = [await client.queue("closing").acquire({ wait: "30s" }), new Set(["jobs", "records", "acknowledge"])];
+    const { url } = await proxy(t, node, ({ route, response, forward }) => (unrefused.delete(route) ? refuse(response, 503, "not_ready") : forward()));
+    const [own, stop] = [new Client(url, { closeTimeout: Infinity, token: async () => "any" }), new AbortController()];
+    let stored = 0;
+    const writes = [own.queue("closing").renew(held, "1h"), ...range(20).map((value) => (value % 2 ? own.publish("closing", value) : own.jobs("closing").submit(value)))];
+    for (const write of writes) void write.then(() => stored++);
+    const waiting = own.jobs("closing").get(id, { wait: Infinity, signal: stop.signal });
+    await own.close();
+    assert.equal(stored, 21);
+    stop.abort();
+    await assert.rejects(waiting, { name: "AbortError" });
+  });
+
+  test("close gives up waiting for a write after its timeout", async (t) => {
+    let isOpen = false;
+    const { url } = await proxy(t, node, ({ forward }) => until("the test", () => isOpen).then(forward));
+    const errors = [];
+    const own = new Client(url, { closeTimeout: 50, onError: ({ message }) => errors.push(message) });
+    const write = own.publish("unfinished", 1);
+    await own.close();
+    isOpen = true;
+    await write;
+    assert.match(errors.join(), /^writes are still under way/);
+  });
+
+  test("names that would be changed on their way are refused, and text that is cut inside an emoji is not", async () => {
+    const [cut, producer, jobs] = ["a\u{1F600}".slice(0, -1), client.producer("names"), client.jobs("names")];
+    for (const options of [{ key: cut }, { headers: { [cut]: "v" } }]) {
+      for (const write of [client.publish("names", 1, options), jobs.submit(1, options), producer.send(1, options)]) await assert.rejects(write, /half of a surrogate pair/);
+    }
+    const reads = [() => client.lookup("names", cut), () => client.trace("names", cut), () => client.createToken("names", { key: cut }), () => jobs.list({ key: cut })];
+    for (const read of [...reads, () => values(client, "names", { key: cut })]) await assert.rejects(read, /half of a surrogate pair/);
+    for (const idempotencyKey of [" a", "a ", " ", "", "é", "a".repeat(256)]) await assert.rejects(client.publish("names", 1, { idempotencyKey }), /idempotencyKey must/);
+    await client.publish("names", cut, { key: "\u{1F600}", headers: { preview: cut }, idempotencyKey: "order 1" });
+    assert.deepEqual((await collect(client.read("names"))).map(({ key, value, headers }) => [key, value, headers]), [["\u{1F600}", "a\ufffd", { preview: "a\ufffd" }]]);
+  });
+
   test("a burst without keys is spread over the partitions, also after its topic was deleted", async (t) => {
     const { url, seen } = await proxy(t, node);
     await client.topics.create("spread", { partitions: 6 });
@@ -44,7 +84,7 @@ describe("shared writes", () => {
   test("records without keys go alone to a node that does not count partitions", async (t) => {
     const { url, seen } = await proxy(t, node, ({ response }) => response.end(JSON.stringify({ records: [{ partition: 0, offset: seen.length, timestamp: 0 }] })));
     const own = new Client(url);
-    await Promise.all(range(4).map((value) => own.publish("older", value)));
+    await Promise.all(range(4).map((value) => own.publish("uncounted", value)));
     assert.deepEqual(sizes(seen), [1, 1, 1, 1]);
   });
 
@@ -99,6 +139,21 @@ describe("shared writes", () => {
     });
   }
 
+  for (const [index, { case: name, failures, resent, calls }] of JSON.parse(readFileSync("sharing.json", "utf8")).entries()) {
+    test(`a failed request has the outcomes that all clients share: ${name}`, async (t) => {
+      const { url, seen } = await proxy(t, node, ({ response, forward }) => {
+        const failure = failures[seen.length - 1];
+        if (!failure) return forward();
+        return failure.code ? refuse(response, failure.status, failure.code, failure) : response.writeHead(failure.status).end();
+      });
+      const own = new Client(url);
+      const results = calls.map((_, value) => own.publish(`case-${index}`, value, { key: "k" }).then(() => "stored", ({ outcome }) => outcome));
+      assert.deepEqual(await Promise.all(results), calls);
+      const [first, ...later] = seen.map(({ headers, body }) => [headers["idempotency-key"], JSON.stringify(body)]);
+      assert.deepEqual(new Set(later.flatMap(([key, body]) => [key === first[0], body === first[1]])), new Set([resent === "unchanged"]));
+    });
+  }
+
   test("a lone call, a client with few retries and a page ask for no partial wait", async (t) => {
     const { url, seen } = await proxy(t, node);
     const burst = (own, count) => Promise.all(Array.from({ length: count }, () => own.publish("whole", 1, { key: "k" })));
@@ -141,17 +196,34 @@ describe("shared writes", () => {
 
   test("a topic that the queue does not read is refused", async () => {
     await client.queue("picky").configure({ topics: ["picky.now"] });
-    const jobs = client.jobs("picky");
-    assert.deepEqual(await outcomes([jobs.submit(1), jobs.submit(2), jobs.submit(3, { topic: "picky.now" })]), ["invalid_request", "invalid_request", "stored"]);
+    class Traced extends Client {
+      publish(topic, value, options) {
+        return super.publish(topic, value, { ...options });
+      }
+    }
+    for (const own of [client, new Client(node.url, { share: false }), new Traced(node.url)]) {
+      const jobs = own.jobs("picky");
+      const calls = [jobs.submit(1), jobs.submit(2), jobs.submit(3, { topic: "picky.now" }), own.publish("picky", 4)];
+      assert.deepEqual(await outcomes(calls), ["invalid_request", "invalid_request", "stored", "stored"]);
+    }
   });
 
-  test("a submit that a new node may have stored is not stored again by an old one", async (t) => {
-    await client.topics.create("rolling");
-    const { url, seen } = await proxy(t, node, (request) => (seen.length > 1 ? asOldNode(request) : request.ask().then(() => request.response.destroy())));
-    const jobs = new Client(url).jobs("rolling");
+  test("a submit names the needed version, and the option that avoids its route", async (t) => {
+    for (const refusal of [(response) => refuse(response, 405, "method_not_allowed"), (response) => response.writeHead(404).end("<html>"), (response) => response.end("{}")]) {
+      const { url } = await proxy(t, node, ({ route, response, forward }) => (route === "jobs" ? refusal(response) : forward()));
+      const jobs = new Client(url).jobs("blocked");
+      await Promise.all(range(3).map((value) => assert.rejects(jobs.submit(value), /0\.8\.0 or later, and share: false/)));
+      await new Client(url, { share: false }).jobs("blocked").submit("alone");
+    }
+    assert.deepEqual(await values(client, "blocked"), ["alone", "alone", "alone"]);
+  });
+
+  test("a submit whose response is lost is stored once", async (t) => {
+    await client.topics.create("repeated");
+    const { url, seen } = await proxy(t, node, (request) => (seen.length > 1 ? request.forward() : request.ask().then(() => request.response.destroy())));
+    const jobs = new Client(url).jobs("repeated");
     await Promise.all(range(3).map((value) => jobs.submit(value)));
-    await jobs.submit(3);
-    assert.deepEqual([seen.map(({ route }) => route), sorted(await values(client, "rolling"))], [["jobs", "jobs", "records", "records"], range(4)]);
+    assert.deepEqual([seen.map(({ route }) => route), sorted(await values(client, "repeated"))], [["jobs", "jobs"], range(3)]);
   });
 
   test("a gateway that forbids one record fails only its call", async (t) => {
@@ -161,7 +233,7 @@ describe("shared writes", () => {
     assert.deepEqual([settled.map(({ reason }) => reason?.status), sorted(await values(client, "gateway")).length], [[undefined, 403, undefined, undefined], 3]);
   });
 
-  test("a mock of fetch gets the requests of version 0.7.0, one for each call", async () => {
+  test("a mock of fetch gets one request for each call", async () => {
     const seen = [];
     const fetch = async (url, { method }) => {
       const offset = seen.push(`${method} ${new URL(url).pathname}`);
@@ -207,7 +279,10 @@ describe("shared writes", () => {
 
   test("a mock server that gives every request the same response still serves concurrent calls", async (t) => {
     const { url } = await proxy(t, node, ({ response }) => response.end(JSON.stringify({ records: [{ partition: 0, offset: 1, timestamp: 2 }] })));
-    const jobs = new Client(url).jobs("q");
+    const own = new Client(url);
+    const published = await Promise.all(range(3).map((value) => own.publish("q", value, { key: "k" })));
+    assert.deepEqual(published.map(({ offset }) => offset), [1, 1, 1]);
+    const jobs = new Client(url, { share: false }).jobs("q");
     assert.deepEqual(await Promise.all([jobs.submit(1), jobs.submit(2)]), ["q:0:1:2", "q:0:1:2"]);
   });
 });

@@ -71,9 +71,12 @@ describe("subscriptions, sources and API keys", () => {
     await hook.pause();
     assert.deepEqual(names(await client.subscriptions.list({ state: "paused" })), ["customer"]);
     assert.deepEqual(await client.subscriptions.list({ state: "active" }), []);
+    const filter = { text: "paid" };
+    await assert.rejects(hook.configure({ filter }), /key ada/);
+    assert.deepEqual((await hook.configure({ filter }, { force: true })).filter, filter);
     const warn = t.mock.method(console, "warn", () => {});
-    await hook.configure({ filter: { text: "paid" } });
-    assert.match(warn.mock.calls[0].arguments[0], /ada/);
+    await hook.configure({ start: "earliest" });
+    assert.match(warn.mock.calls[0].arguments[0], /start has no effect/);
   });
 
   test("a source is set, changed, described and deleted", async () => {

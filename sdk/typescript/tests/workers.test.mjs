@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { before, describe, test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
 import { Client, ConflictError, Reject, Retry, Snooze } from "pilgrimage-client";
-import { fill, http, intercepting, range, start, stopNodesAfterwards, until, values } from "./support.mjs";
+import { fill, intercepting, range, start, stopNodesAfterwards, until, values } from "./support.mjs";
 
 const table = JSON.parse(readFileSync("outcomes.json", "utf8")).filter((row) => row.clients.includes("typescript"));
 const inState = (state) => table.filter((row) => row.state === state);
@@ -117,41 +117,17 @@ describe("workers", { concurrency: 4 }, () => {
     assert.deepEqual((await client.queue("closer").describe()).counts, { ready: 1, inFlight: 0, delayed: 0, dead: 0, expired: 0 });
   });
 
-  for (const [maxDeliveries, handled, returned] of [[2, [], ["late"]], [1, ["late"], []]]) {
-    test(`a message that arrives during a shutdown goes back unless that would end it: ${maxDeliveries} deliveries`, async () => {
-      const [name, stop, seen] = [`late-${maxDeliveries}`, new AbortController(), []];
-      await client.queue(name).configure({ maxDeliveries, lock: "1h", backoff: "1m" });
-      const fetch = intercepting(async ({ body }, forward) => {
-        // The worker waits only briefly for the settings.
-        if (!body) return Response.json({ max_deliveries: maxDeliveries });
-        if (parseInt(body?.wait) > 0) await client.publish(name, "late").then(() => stop.abort());
-        return forward();
-      });
-      await new Client(node.url, { fetch }).queue(name).work(({ value }) => seen.push(value), { signal: stop.signal });
-      const left = await client.queue(name).acquire({ wait: returned.length ? "30s" : 0 });
-      assert.deepEqual([seen, left.map(({ value }) => value)], [handled, returned]);
+  test("a message that arrives during a shutdown keeps its last delivery", async () => {
+    const [queue, stop, seen] = [client.queue("spared"), new AbortController(), []];
+    await queue.configure({ maxDeliveries: 1, lock: "1h", backoff: "1m" });
+    const fetch = intercepting(async ({ body }, forward) => {
+      if (parseInt(body.wait) > 0) await client.publish("spared", "late").then(() => stop.abort());
+      return forward();
     });
-  }
-
-  for (const canSnooze of [true, false]) {
-    test(`a message that arrives during a shutdown keeps its deliveries where the node can snooze: ${canSnooze}`, async () => {
-      const [name, stop] = [`spared-${canSnooze}`, new AbortController()];
-      const queue = client.queue(name);
-      await queue.configure({ maxDeliveries: 2, lock: "1h" });
-      const snoozes = [];
-      // A worker that shuts down waits only briefly for the settings and the snooze, so both get a response at once.
-      const fetch = intercepting(async ({ body }, forward) => {
-        if (!body) return Response.json({ max_deliveries: 2 });
-        if (parseInt(body.wait) > 0) await client.publish(name, "late").then(() => stop.abort());
-        if (!body.snooze) return forward();
-        return canSnooze ? Response.json({ acknowledged: snoozes.push(body), lost: [] }) : new Response("", { status: 400 });
-      });
-      await new Client(node.url, { fetch }).queue(name).work(() => {}, { signal: stop.signal });
-      for (const body of snoozes) await http(node, "POST", `/v1/queues/${name}/acknowledge`, body);
-      await queue.release((await queue.acquire({ wait: "30s" }))[0], { delay: 0 });
-      await until("the next delivery or the dead letter", async () => (canSnooze ? await queue.acquire() : await queue.deadLetters()).length === 1);
-    });
-  }
+    await new Client(node.url, { fetch }).queue("spared").work(({ value }) => seen.push(value), { signal: stop.signal });
+    const left = await queue.acquire({ wait: "30s" });
+    assert.deepEqual([seen, left.map(({ value }) => value)], [[], ["late"]]);
+  });
 
   test("many workers share a signal without a warning of a leak", async () => {
     const stop = new AbortController();

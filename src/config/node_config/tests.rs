@@ -76,7 +76,10 @@ fn contradictions_and_invalid_values_are_refused_by_name() {
         ("session_ttl = '1h'", "needs auth"),
         ("auth = true; session_ttl = '0s'", "between 1s and 365d"),
         ("auth = true; session_ttl = 3600", "with a unit"),
-        ("tls_crt = 'c'", "`log_level`, `bootstrap_expect`, `auth`"),
+        (
+            "tls_crt = 'c'",
+            "`log_level`, `bootstrap_expect`, `finalize_without`",
+        ),
         ("push_hosts = []", "push_hosts names no host"),
         ("push_hosts = ['https://a.test']", "without a scheme"),
         ("bootstrap_expect = 0", "between 1 and 1"),
@@ -146,7 +149,7 @@ fn a_password_file_is_read_as_editors_save_it() {
     let utf16 = |unit: fn(u16) -> [u8; 2]| windows.encode_utf16().flat_map(unit).collect();
     for bytes in [
         Vec::from(" pässword "),
-        Vec::from(" pässword \n\n"),
+        Vec::from(" \n pässword \n \n"),
         Vec::from(windows),
         utf16(u16::to_le_bytes),
         utf16(u16::to_be_bytes),

@@ -12,6 +12,7 @@ from harness import BINARY, ENVIRONMENT, TIMEOUT, Process, free_address, run
 from model.queue import FREE_SNOOZES
 from model.rules import require
 
+from drivers.disk import SmallDisk
 from drivers.http import Http
 from drivers.relay import Relay
 from drivers.waiting import eventually, expect
@@ -30,10 +31,11 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, size: int, has_store: bool, is_encrypted: bool, tuning: str) -> None:
+    def __init__(self, size: int, has_store: bool, is_encrypted: bool, tuning: str, has_small_disks: bool) -> None:
         ENVIRONMENT["TEST_TUNING"] = f"{tuning},snoozes={FREE_SNOOZES}"
         self.relay = Relay()
         self.nodes = [Node(name, self.relay) for name in ("one", "two", "three")[:size]]
+        self.disks = [SmallDisk(Path(it.name)) for it in self.nodes if has_small_disks]
         self.has_store, self.master_keys = has_store, int(is_encrypted)
         self.key_flags = ["--master-key-file", "master.key"] if is_encrypted else []
         if is_encrypted:
@@ -153,8 +155,9 @@ class Cluster:
         return [path for node in self.nodes for path in re.findall(r"reached the rare path (\w+)", Path(f"{node.name}.log").read_text(errors="replace"))]
 
     def erase_disks(self) -> None:
-        for node in self.nodes:
-            shutil.rmtree(node.name)
+        """The directories stay, because they may be mount points."""
+        for entry in [it for node in self.nodes for it in Path(node.name).iterdir()]:
+            shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
 
     def check_alive(self) -> None:
         for node in self.nodes:

@@ -27,6 +27,10 @@ class Refused(Violation):
         self.code = code
 
 
+class DiskFull(NotYet):
+    """A refusal for lack of space."""
+
+
 def to_json(record: Record) -> dict[str, Any]:
     return {"value": record.value, "headers": record.headers} | ({"key": record.key} if record.key else {})
 
@@ -73,7 +77,8 @@ class Http:
     def failure(self, request: str, problem: Any) -> Violation:
         self.unknown_outcomes += problem.get("outcome") != "refused"
         if problem.get("retryable", True):
-            return NotYet(f"a request keeps failing with {problem.get('code')}", f"{request}: {problem}")
+            kind = DiskFull if problem.get("code") == "insufficient_storage" else NotYet
+            return kind(f"a request keeps failing with {problem.get('code')}", f"{request}: {problem}")
         return Refused(problem["code"], f"{request}: {problem['detail']}")
 
     def exchange(self, method: str, path: str, content: bytes | None, headers: dict[str, str]) -> Any:
@@ -123,16 +128,16 @@ class Http:
 
         return eventually(attempt)
 
-    def read(self, topic: str, partition: int, limit: int = 1000) -> list[Seen]:
-        """Reads a whole partition, and starts again if retention overtakes it."""
-        read, position = [], "earliest"
+    def read(self, topic: str, partition: int, limit: int = 1000, start: int | str = "earliest", redriven: bool = True) -> list[Seen]:
+        """Reads a partition to its end, and starts again if retention overtakes it."""
+        read, position = [], start
         while True:
             try:
-                page = self.get(f"/v1/topics/{topic}/partitions/{partition}/records?from={position}&limit={limit}")
+                page = self.get(f"/v1/topics/{topic}/partitions/{partition}/records?from={position}&limit={limit}&redriven={str(redriven).lower()}")
             except Refused as error:
                 if error.code != "offset_trimmed" or position == "earliest":
                     raise
-                return self.read(topic, partition, limit)
+                return self.read(topic, partition, limit, redriven=redriven)
             if not page or page["next"] == position:
                 return read
             read += [from_json(topic, it) for it in page["records"]]

@@ -13,7 +13,7 @@ Start = str | int
 class Consumer:
     """A consumer group, and what queues have in common with it."""
 
-    keeps_unfinished = False
+    keeps_unfinished = holds_compaction = False
 
     def __init__(self, name: str, logs: dict[str, Log]) -> None:
         self.name, self.logs = name, logs
@@ -69,10 +69,15 @@ class Consumer:
         for topic in self.topics:
             if self.logs[topic].expires and not self.keeps_unfinished:
                 self.excuse(self.logs[topic], Rule.RETENTION)
+            if not self.holds_compaction:
+                self.allow_compaction(topic)
+
+    def allow_compaction(self, topic: str) -> None:
+        for rule in (Rule.COMPACTION, Rule.TOMBSTONE):
+            self.excuse((it for it in self.logs[topic] if rule in it.removable), rule)
 
     def exception_for(self, record: Record) -> Rule | None:
-        compacted = (rule for rule in (Rule.COMPACTION, Rule.TOMBSTONE) if rule in record.removable)
-        return self.excused.get(record) or next(compacted, None)
+        return self.excused.get(record)
 
     def owes(self, record: Record) -> bool:
         return record.is_committed and record not in self.handled and not self.exception_for(record)

@@ -125,6 +125,15 @@ class Log:
         expired = [it for it in absent if it.removable == {Rule.RETENTION} and it.position.offset < start]
         require(not expired or self.may_exceed_size(expired[-1]), "retention kept less than its limit of size", f"the log starts at {start}", expired[-1:])
 
+    def check_part(self, start: int, read: list[Seen], now: float) -> None:
+        """Checks a read from an offset of the only partition. It may end early, but not before its first record."""
+        found, offsets = {self.observe(seen, now) for seen in read}, [it.position.offset for it in read]
+        require(offsets == sorted({it for it in offsets if start <= it}), "a part begins too early, or is out of order", start, offsets)
+        end = offsets[-1] if offsets else inf
+        within = [it for it in self if it.is_committed and it.position and start <= it.position.offset <= end]
+        require(not (lost := [it for it in within if it not in found and not it.removable]), "a part skips records", start, offsets, lost)
+        require(not (back := [it for it in found if it.is_removed and not it.redriven]), "deleted records came back", back)
+
     def may_exceed_size(self, record: Record) -> bool:
         """Whether the records after it may fill the limit. The number of redriven copies is unknown."""
         later = sum((it.size or 0) + RECORD_OVERHEAD for it in self if it.id > record.id and it.may_share_partition(record))

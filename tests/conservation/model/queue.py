@@ -51,7 +51,7 @@ class Queue(Consumer):
         super().__init__(name, logs)
         self.settings = dict(settings)
         self.leases: list[Lease] = []
-        # From cluster level 9, the topics that it has left, and in which finished messages stay finished.
+        # The topics that it has left, and in which finished messages stay finished.
         self.former_topics: set[str] = set()
         # The most deliveries that a message of each record may have spent.
         self.attempts: dict[Record, int] = {}
@@ -78,8 +78,6 @@ class Queue(Consumer):
         self.paused: dict[tuple[Record, Position | None], tuple[float, int]] = {}
         # Whether the whole queue is paused. A subscription's pause is not modelled.
         self.is_paused = False
-        # Below cluster level 8, the records that it may have tracked without their keys before it became fair. No limit applies to them.
-        self.unlimited: set[Record] = set()
 
     @property
     def fairness(self) -> dict[str, Any]:
@@ -97,6 +95,10 @@ class Queue(Consumer):
     @property
     def keeps_unfinished(self) -> bool:
         return self.settings.get("keep_unfinished", True)
+
+    @property
+    def holds_compaction(self) -> bool:
+        return self.keeps_unfinished and not self.settings.get("latest_per_key")
 
     def admits(self, record: Record) -> bool:
         """Whether the record may have become a message."""
@@ -192,14 +194,9 @@ class Queue(Consumer):
         self.leases.append(Lease(record, position, attempt, asked_at + lock, token, protocol, job_id(seen.topic, seen.position, seen.timestamp), before))
         return self.leases[-1]
 
-    def note_unknown_keys(self) -> None:
-        """Runs before its fairness changes."""
-        if self.fairness == NOT_FAIR and not self.settings.get("key_ordered") and not self.settings.get("latest_per_key"):
-            self.unlimited.update(self.records())
-
     def check_key_concurrency(self, record: Record, now: float) -> None:
         """A lower limit takes no message back, so only a new delivery can exceed it."""
-        if (most := self.fairness["key_concurrency"]) and record.key and record not in self.unlimited:
+        if (most := self.fairness["key_concurrency"]) and record.key:
             held = [it.record for it in self.leases if it.record.key == record.key and self.has_slot(it, now)]
             require(len(held) < most, "a key exceeded its concurrency", self.name, most, record, held)
 
@@ -219,7 +216,7 @@ class Queue(Consumer):
         """A lock can end early if its record is removed, or if its topic leaves the queue."""
         record = lease.record
         may_be_gone = record.removable or record in self.excused or record.topic not in self.topics
-        return now < lease.until - CLOCK_TOLERANCE and not may_be_gone and record not in self.unlimited
+        return now < lease.until - CLOCK_TOLERANCE and not may_be_gone
 
     def check_due(self, record: Record, asked_at: float, now: float) -> None:
         # The retry of a job that was cancelled during its delay is due at once.

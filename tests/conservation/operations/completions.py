@@ -1,4 +1,4 @@
-"""Results that travel with an acquire or an acknowledgement, and callers who submit jobs and wait for them in one request. From cluster level 9."""
+"""Results that travel with an acquire or an acknowledgement, and callers who submit jobs and wait for them in one request."""
 
 import time
 from collections.abc import Generator
@@ -14,7 +14,7 @@ from model.records import Outcome, Record
 from model.rules import require
 from world import QUEUES, Skip, World
 
-from operations.fairness import queue_of_jobs
+from operations.fairness import checked_queue
 from operations.jobs import (
     LOST,
     RESULTS,
@@ -36,12 +36,6 @@ STORED, TOO_LARGE = "stored", "too_large"
 RECORD_BYTES = 1024
 # The messages that an acquire with results asks for.
 NEXT_JOBS = 3
-
-
-def queue_of_results(world: World, queue: str) -> Queue:
-    if world.level() < 9:
-        raise Skip
-    return queue_of_jobs(world, queue)
 
 
 def kill_all(world: World) -> None:
@@ -67,7 +61,7 @@ class Completion:
         """Gets one response."""
         http, sent, path = self.world.http, self.unanswered(), f"{World.path(self.queue.name)}/{route}"
         with_progress = {it.lease.token for it in self.world.jobs[self.queue.name].reports.values() if it.kind != RESULT}
-        body = {"complete": [{"token": it.lease.token, "id": it.lease.job, "value": it.value, "has_progress": it.lease.token in with_progress} for it in sent]}
+        body = {"complete": [it.fields | {"id": it.lease.job, "has_progress": it.lease.token in with_progress} for it in sent]}
         if route == "acquire":
             self.world.await_markers()
             asked_at, unknown = time.time(), http.unknown_outcomes
@@ -136,7 +130,7 @@ def doomed(world: World, queue: Queue, lease: Lease, padding: int = 0) -> Report
 @operation(0, queue=QUEUES, route=ROUTES, kills=[False, True])
 def complete_jobs(world: World, queue: str, route: str, kills: bool) -> object:
     """One result of the first request is repeated in it, one is stale and one too large. All are then retried, and followed by other values."""
-    model, jobs, topic = queue_of_results(world, queue), world.jobs[queue], f"/v1/topics/{queue}.results"
+    model, jobs, topic = checked_queue(world, queue), world.jobs[queue], f"/v1/topics/{queue}.results"
     if world.http.find("GET", topic):
         world.http.call("PATCH", topic, {"max_record_bytes": RECORD_BYTES})
     else:
@@ -176,12 +170,15 @@ def id_of(record: Record) -> str:
     return job_id(record.topic, record.position, record.timestamp)
 
 
+def place_of(job: str) -> dict[str, int]:
+    return dict(zip(("partition", "offset", "timestamp"), map(int, job.split(":")[1:]), strict=True))
+
+
 def submit(world: World, queue: Queue, records: list[Record], earlier: list[str]) -> Generator[Any, None, None]:
     """Returns the lines that follow the ids."""
     path, key = f"{World.path(queue.name)}/jobs?wait=60s&topic={records[0].topic}", f"write-{records[0].id}"
     lines = world.http.lines(path, {"jobs": [to_json(it) for it in records], "ids": earlier}, key)
-    places = [map(int, it.split(":")[1:]) for it in next(lines)["ids"]]
-    acknowledged(records, [dict(zip(("partition", "offset", "timestamp"), it, strict=True)) for it in places])
+    acknowledged(records, [place_of(it) for it in next(lines)["ids"]])
     return lines
 
 
@@ -202,7 +199,7 @@ def listen(world: World, lines: Generator[Any, None, None], awaited: set[str], t
 @operation(0, queue=QUEUES, route=ROUTES, count=[1, 4], kills=[False, True])
 def await_jobs(world: World, queue: str, route: str, count: int, kills: bool) -> object:
     """A caller submits jobs, and also waits for running ones. With a backlog, the worker finishes only the latter."""
-    model, jobs = queue_of_results(world, queue), world.jobs[queue]
+    model, jobs = checked_queue(world, queue), world.jobs[queue]
     running = [it.record for it in held_jobs(world, model, 2) if has_job(world, it.record)]
     records = new_records(world, max(model.topics), count, keys=1000)
     lines = eventually(partial(submit, world, model, records, [id_of(it) for it in running]))

@@ -1,10 +1,10 @@
-"""Fairness, limits for each key, and pausing a queue, from cluster level 7. The limits of a whole queue need level 8."""
+"""Fairness, limits for each key and for a whole queue, and pausing a queue."""
 
 from typing import Any
 
 from model.queue import NO_LIMITS, NOT_FAIR, Queue
 from model.rules import require
-from world import PERCENTS, QUEUES, SUBSCRIPTIONS, Skip, World, pick
+from world import PERCENTS, QUEUES, SUBSCRIPTIONS, World, pick
 
 from operations.queues import REFUSED_STARTS, alter_queue, change_topics
 from operations.registry import each, operation
@@ -24,8 +24,6 @@ BUSY_RECORDS = 4
 def checked_queue(world: World, queue: str) -> Queue:
     """The settings and the pause must have survived the steps since they were set."""
     model = world.queue(queue)
-    if world.level() < 7:
-        raise Skip
     described = world.http.get(world.path(queue))
     fairness = {name: described.get(name, default) for name, default in NOT_FAIR.items()}
     require(fairness == model.fairness, "a queue has lost its fairness or a limit", queue, fairness, model.fairness)
@@ -36,32 +34,24 @@ def checked_queue(world: World, queue: str) -> Queue:
     return model
 
 
-def queue_of_jobs(world: World, queue: str) -> Queue:
-    if world.level() < 8:
-        raise Skip
-    return checked_queue(world, queue)
-
-
 @operation(0, queue=[*QUEUES, *SUBSCRIPTIONS], changes=CHANGES)
 def set_fairness(world: World, queue: str, changes: dict[str, Any]) -> None:
     model = checked_queue(world, queue)
     if model.settings.get("key_ordered") and changes.get("key_concurrency"):
         changes = changes | {"key_concurrency": 1}
-    if world.level() < 8:
-        model.note_unknown_keys()
     (alter_subscription if queue in SUBSCRIPTIONS else alter_queue)(world, queue, changes)
 
 
 @operation(0, queue=QUEUES, changes=LIMITS)
 def limit_queue(world: World, queue: str, changes: dict[str, Any]) -> None:
-    queue_of_jobs(world, queue)
+    checked_queue(world, queue)
     alter_queue(world, queue, changes)
 
 
 @operation(0, refusals=REFUSED_STARTS, queue=QUEUES, which=PERCENTS)
 def make_urgent(world: World, queue: str, which: int) -> None:
     """The queue `audit` first gets a second topic, so that one can go before the other."""
-    model = queue_of_jobs(world, queue)
+    model = checked_queue(world, queue)
     if queue == "audit" and len(model.topics) == 1:
         change_topics(world, queue, ["orders", "jobs"], "earliest")
     alter_queue(world, queue, {"urgent": [pick(sorted(model.topics), which)]})

@@ -1,4 +1,4 @@
-"""Listing jobs by state and by key. From cluster level 9."""
+"""Listing jobs by state and by key."""
 
 import time
 from collections import Counter
@@ -10,7 +10,8 @@ from model.queue import Queue
 from model.rules import require
 from world import PERCENTS, QUEUES, World, pick
 
-from operations.completions import id_of, queue_of_results
+from operations.completions import id_of
+from operations.fairness import checked_queue
 from operations.jobs import has_job
 from operations.registry import operation
 
@@ -51,7 +52,7 @@ def read_all(world: World, queue: Queue, key: str | None) -> dict[str, Any]:
 @operation(0, queue=QUEUES, key=PERCENTS, limit=[1, 2, 5])
 def list_jobs(world: World, queue: str, key: int | None, limit: int) -> object:
     """The model allows a job several states, so each filter must show the jobs that the whole list has in its states before and after."""
-    model = queue_of_results(world, queue)
+    model = checked_queue(world, queue)
     world.join_writer()
     world.await_markers()
     world.update_model()

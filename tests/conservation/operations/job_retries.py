@@ -1,4 +1,4 @@
-"""Retrying dead and cancelled jobs. From cluster level 9."""
+"""Retrying dead and cancelled jobs."""
 
 import time
 from typing import Any
@@ -12,7 +12,7 @@ from model.records import Record
 from model.rules import require
 from world import PERCENTS, QUEUES, Skip, World, pick
 
-from operations.completions import queue_of_results
+from operations.fairness import checked_queue
 from operations.jobs import cancel, has_job, job_path, take_jobs
 from operations.letters import discard_letters, finish_move, read_letters, redrive
 from operations.reads import read
@@ -41,11 +41,22 @@ def choose_job(world: World, queue: Queue, state: str, which: int) -> Record:
     return record
 
 
-def latest_letter(world: World, queue: Queue, record: Record) -> Letter | None:
-    """A job that a reset has delivered again can have several."""
+def letters_of(world: World, queue: Queue, record: Record) -> list[Letter]:
+    """The newest first. A job that a reset has delivered again can have several."""
     eventually(lambda: expect(not world.http.get(world.path(queue.name)).get("dying"), "dead messages left no letter", queue.name))
     read_letters(world, queue.name)
-    return next((it for it in reversed(world.letters[queue.name].of_key(queue.settings["dead_letter"], record)) if it.records == [record]), None)
+    return [it for it in reversed(world.letters[queue.name].of_key(queue.settings["dead_letter"], record)) if it.records == [record]]
+
+
+def latest_letter(world: World, queue: Queue, record: Record) -> Letter | None:
+    """The one that a retry sends: the newest that is pending, or else the newest."""
+    return min(letters_of(world, queue, record), key=lambda it: not it.is_pending, default=None)
+
+
+def settle_others(world: World, queue: Queue, record: Record, sent: Letter | None) -> None:
+    for letter in letters_of(world, queue, record):
+        if letter is not sent:
+            letter.is_pending = False
 
 
 def look_up(world: World, queue: Queue, record: Record) -> Any:
@@ -73,7 +84,7 @@ def check_repetition(world: World, queue: Queue, record: Record, state: str, cop
 @operation(0, queue=QUEUES, state=[*RETRIABLE, "earlier", "any"], which=PERCENTS, after=[None, "discard", "newer record"], redrives=[False, True])
 def retry_job(world: World, queue: str, state: str, which: int, after: str | None, redrives: bool) -> object:
     """Retries a job twice. A dead one may not have its letter yet."""
-    model = queue_of_results(world, queue)
+    model = checked_queue(world, queue)
     world.join_writer()
     world.await_markers()
     finish_move(world, queue)
@@ -106,6 +117,8 @@ def retry_job(world: World, queue: str, state: str, which: int, after: str | Non
         if letter and model.may_be_replaced(record):
             # Like a redrive, it discards the letter of a replaced message.
             letter.is_pending = False
+        if is_retriable and model.may_be_replaced(record):
+            settle_others(world, model, record, letter)
         return record, ended, copy
     require(is_retriable, "a job was retried that is neither dead nor cancelled", queue, record, job)
     require(not model.is_replaced(record), "a replaced job was retried", queue, record)
@@ -113,6 +126,7 @@ def retry_job(world: World, queue: str, state: str, which: int, after: str | Non
     topic, position, _ = parse_id(copy)
     require(topic == record.topic and position != record.position, "a retry returned no new job", queue, record, copy)
     model.retry_job(record, position, began)
+    settle_others(world, model, record, letter)
     if letter:
         letter.is_pending, letter.has_left = False, True
     world.update_model()

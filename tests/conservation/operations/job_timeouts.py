@@ -1,4 +1,4 @@
-"""Deliveries with a timeout. From cluster level 9."""
+"""Deliveries with a timeout."""
 
 import time
 
@@ -7,7 +7,7 @@ from model.queue import DELAY_TOLERANCE
 from model.rules import require
 from world import QUEUES, Skip, World
 
-from operations.completions import queue_of_results
+from operations.fairness import checked_queue
 from operations.jobs import check_job
 from operations.registry import operation
 from operations.workers import LOCK, deliveries, take_leases
@@ -20,7 +20,7 @@ TIMEOUT = 1
 @operation(0, queue=QUEUES, count=[1, 4])
 def exceed_timeout(world: World, queue: str, count: int) -> object:
     """A worker hangs, but keeps renewing its locks. It must lose its jobs, which the queue still owes."""
-    model, path = queue_of_results(world, queue), world.path(queue)
+    model, path = checked_queue(world, queue), world.path(queue)
     write_http(world, topic=max(model.topics), count=count, keys=1000)
     world.await_markers()
     world.update_model()

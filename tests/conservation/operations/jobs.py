@@ -1,4 +1,4 @@
-"""What workers and callers do with jobs: progress, results, snoozes and cancellations. All of them need cluster level 8."""
+"""What workers and callers do with jobs: progress, results, snoozes and cancellations."""
 
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -11,7 +11,7 @@ from model.records import Outcome, Record
 from model.rules import require
 from world import PERCENTS, QUEUES, Skip, World, pick
 
-from operations.fairness import queue_of_jobs
+from operations.fairness import checked_queue
 from operations.registry import operation
 from operations.workers import LOCK, acknowledge, acquire, request_cancellation
 from operations.writes import write_http
@@ -78,7 +78,7 @@ def check_jobs(world: World) -> None:
 def post(http: Http, queue: Queue, report: Report) -> None:
     path, token = f"{World.path(queue.name)}/jobs/{report.lease.job}/{report.kind}", report.lease.token
     if report.kind == RESULT:
-        http.call("POST", path, {"token": token, "value": report.value})
+        http.call("POST", path, report.fields)
     else:
         http.call("POST", path, {"token": token, "values": [report.value]}, f"{queue.name}-{report.value.split()[1]}")
 
@@ -121,7 +121,7 @@ def result_sent(world: World, queue: Queue, report: Report) -> None:
 @operation(0, queue=QUEUES, count=[1, 3])
 def report_progress(world: World, queue: str, count: int) -> object:
     """Sends each value twice, and leaves the jobs running."""
-    model = queue_of_jobs(world, queue)
+    model = checked_queue(world, queue)
     leases = held_jobs(world, model, count)
     for lease in leases:
         report = world.jobs[queue].report(lease, PROGRESS)
@@ -152,7 +152,7 @@ def repeat(world: World, queue: Queue, report: Report) -> str | None:
 @operation(0, queue=QUEUES)
 def store_results(world: World, queue: str) -> object:
     """Each is retried at once, and then followed by another value."""
-    model, jobs = queue_of_jobs(world, queue), world.jobs[queue]
+    model, jobs = checked_queue(world, queue), world.jobs[queue]
     leases = held_jobs(world, model, RESULTS)
     for lease in leases:
         report = jobs.report(lease, RESULT)
@@ -166,7 +166,7 @@ def store_results(world: World, queue: str) -> object:
 
 @operation(0, queue=QUEUES, which=PERCENTS)
 def retry_result(world: World, queue: str, which: int) -> object:
-    model, report = queue_of_jobs(world, queue), pick(world.jobs[queue].acknowledged(RESULT), which)
+    model, report = checked_queue(world, queue), pick(world.jobs[queue].acknowledged(RESULT), which)
     refusal = repeat(world, model, report)
     check_job(world, model, report.lease.record)
     return refusal
@@ -187,7 +187,7 @@ def snooze_jobs(world: World, queue: Queue, leases: list[Lease], delay: int = 0,
 @operation(0, queue=QUEUES, times=[1, FREE_SNOOZES, FREE_SNOOZES + 1], delay=[0, 0, 2], whole_key=[False, True], action=["release", "release", "accept"])
 def snooze(world: World, queue: str, times: int, delay: int, whole_key: bool, action: str) -> object:
     """Snoozes jobs, and then ends the next deliveries with `action`. A job may be dead only once those that count are used up."""
-    model = queue_of_jobs(world, queue)
+    model = checked_queue(world, queue)
     if not (leases := take_jobs(world, model, 2, keys=2)):
         raise Skip
     snoozed = []
@@ -207,7 +207,7 @@ def snooze(world: World, queue: str, times: int, delay: int, whole_key: bool, ac
 @operation(0, queue=QUEUES)
 def use_stale_tokens(world: World, queue: str) -> object:
     """A worker goes on with jobs that another has acquired since."""
-    model, jobs = queue_of_jobs(world, queue), world.jobs[queue]
+    model, jobs = checked_queue(world, queue), world.jobs[queue]
     first = take_jobs(world, model, 3)
     snooze_jobs(world, model, first)
     again = {it.message for it in acquire(world, model, "http", 10, LOCK)}
@@ -237,7 +237,7 @@ def cancel(world: World, queue: Queue, record: Record) -> str:
 @operation(0, queue=QUEUES, state=["waiting", "waiting", "any"], which=PERCENTS)
 def cancel_job(world: World, queue: str, state: str, which: int) -> object:
     """The worker of a running job keeps its token for a later step."""
-    model = queue_of_jobs(world, queue)
+    model = checked_queue(world, queue)
     world.await_markers()
     if state == "running":
         records = [it.record for it in model.leases or take_jobs(world, model, 1)]
@@ -260,7 +260,7 @@ def cancel_job(world: World, queue: str, state: str, which: int) -> object:
 @operation(0, queue=QUEUES, after_ms=[0, 3, 10, 30])
 def race_cancellation(world: World, queue: str, after_ms: int) -> object:
     """Cancels jobs while their results are being stored."""
-    model, endings = queue_of_jobs(world, queue), []
+    model, endings = checked_queue(world, queue), []
     for lease in [it for it in take_jobs(world, model, 3) if has_job(world, it.record)]:
         report = world.jobs[queue].report(lease, RESULT)
         with ThreadPoolExecutor(1) as worker:

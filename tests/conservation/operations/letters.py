@@ -2,12 +2,13 @@
 
 import math
 import time
+from collections import Counter
 
 from drivers.http import Refused
 from drivers.waiting import NotYet, eventually, expect
 from model.letters import Letter
 from model.rules import require
-from world import PERCENTS, QUEUES, SUBSCRIPTIONS, World, pick
+from world import PERCENTS, QUEUES, SUBSCRIPTIONS, Skip, World, pick
 
 from operations.registry import operation
 from operations.workers import work
@@ -94,6 +95,25 @@ def redrive(world: World, queue: str, which: int | None = None) -> object:
     if isinstance(result, dict) and (not result.get("more") if which is None else result["redriven"]):
         for letter in chosen:
             letter.has_left = True
+    return result
+
+
+@operation(0, queue=QUEUES, count=[20, 60])
+def redrive_many(world: World, queue: str, count: int) -> object:
+    """Copies that are appended together must be exactly those that the response counts."""
+    model = world.queue(queue)
+    if world.transactions or not model.settings["dead_letter"]:
+        raise Skip
+    finish_move(world, queue)
+    make_letters(world, queue, count)
+    ends = {(topic, it["partition"]): it["high_watermark"] for topic in model.topics for it in world.http.partitions(topic)}
+    result = redrive(world, queue)
+    if isinstance(result, dict) and not any(world.log(it).compacts or world.log(it).expires for it in model.topics):
+        copies = [seen for (topic, partition), end in ends.items() for seen in world.http.read(topic, partition, start=end) if "redriven-for" in seen.headers]
+        records = [world.log(it.topic).identify(it) for it in copies]
+        require(len(copies) == result["redriven"], "a redrive has miscounted its copies", queue, result, records)
+        letters = Counter(record for it in world.letters[queue].stored.values() for record in it.records)
+        require(not (surplus := Counter(records) - letters), "a redrive has made more copies than there are letters", queue, surplus)
     return result
 
 

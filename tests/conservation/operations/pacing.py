@@ -1,4 +1,4 @@
-"""A queue's `rate` and its urgent topics, from cluster level 8. Each step restores the setting that it changes."""
+"""A queue's `rate` and its urgent topics. Each step restores the setting that it changes."""
 
 import time
 
@@ -7,7 +7,7 @@ from model.rules import require
 from world import PERCENTS, QUEUES, Skip, World, pick
 
 from operations.draining import catch_up
-from operations.fairness import queue_of_jobs
+from operations.fairness import checked_queue
 from operations.queues import REFUSED_STARTS, alter_queue, change_topics
 from operations.registry import operation
 from operations.workers import LOCK, acknowledge, acquire, work
@@ -22,7 +22,7 @@ KEYS = 1000
 @operation(0, queue=QUEUES, protocol=["http", "http", "sqs"])
 def exceed_rate(world: World, queue: str, protocol: str) -> object:
     """Asks for a backlog faster than the rate allows. A slow machine makes the check weaker, not wrong."""
-    model = queue_of_jobs(world, queue)
+    model = checked_queue(world, queue)
     if model.is_paused:
         raise Skip
     write_http(world, topic=max(model.topics), count=3 * RATE, keys=KEYS)
@@ -41,7 +41,7 @@ def exceed_rate(world: World, queue: str, protocol: str) -> object:
 @operation(0, refusals=REFUSED_STARTS, queue=["audit"], which=PERCENTS, count=[1, 3])
 def overtake_backlog(world: World, queue: str, which: int, count: int) -> object:
     """Writes urgent records after a backlog. No other message may come while one of them waits."""
-    model = queue_of_jobs(world, queue)
+    model = checked_queue(world, queue)
     if len(model.topics) == 1:
         change_topics(world, queue, ["orders", "jobs"], "earliest")
     if not world.logs.keys() >= model.topics:

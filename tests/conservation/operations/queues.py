@@ -7,8 +7,10 @@ from typing import Any
 from drivers.http import Refused
 from drivers.sqs import arn
 from model.queue import Queue
+from model.rules import require
 from world import QUEUES, SQS_QUEUES, STARTS, SUBSCRIPTIONS, Skip, World, start_text
 
+from operations.forcing import force_if_needed
 from operations.registry import each, operation
 from operations.topics import SMALL_SEGMENTS, alter_topic, topic_created
 
@@ -29,6 +31,21 @@ def queue_created(world: World, queue: Queue, topic: str, start: str | int) -> N
     world.queues[queue.name] = queue
     queue.follow([topic], start, time.time())
     world.letters[queue.name].topics.add(queue.settings["dead_letter"])
+
+
+def create_with_topic(world: World, name: str, settings: dict[str, Any]) -> None:
+    """Creates a queue and a topic of one name, after deleting them if they exist. The topic has one partition."""
+    world.join_writer()
+    world.cluster.heal()
+    for path in (world.path(name), f"/v1/topics/{name}"):
+        world.http.find("DELETE", path)
+    world.cluster.await_metadata()
+    world.http.call("PUT", f"/v1/topics/{name}", settings | {"partitions": 1})
+    topic_created(world, name, 1)
+    world.log(name).configure(settings)
+    own = {"max_deliveries": 5, "dead_letter": f"{name}.dead-letters"}
+    world.http.call("PUT", world.path(name), own | {"start": "earliest"})
+    queue_created(world, Queue(name, world.logs, own), name, "earliest")
 
 
 def create_on_orders(world: World, queue: str, settings: dict[str, Any], start: str | int) -> dict[str, Any]:
@@ -75,11 +92,16 @@ def create_sqs_queue(world: World, queue: str, max_receives: int) -> None:
     world.join_writer()
     world.cluster.heal()
     if queue in world.queues:
+        is_read = any(queue in it.topics for name, it in world.queues.items() if name != queue)
         try:
             world.sqs.call("delete_queue", queue)
         except Refused as error:
             if "NonExistentQueue" not in error.code:
                 raise
+        world.cluster.await_metadata()
+        is_kept = world.http.find("GET", f"/v1/topics/{queue}") is not None
+        require(is_kept or not is_read, "DeleteQueue deleted a topic that others read", queue)
+        world.http.find("DELETE", f"/v1/topics/{queue}")
         world.cluster.await_metadata()
     kind = {"FifoQueue": "true"} if queue.endswith(".fifo") else {}
     policy, settings = redrive_policy(queue, max_receives)
@@ -112,7 +134,7 @@ def alter_sqs_queue(world: World, queue: str, attributes: dict[str, str]) -> Non
 @operation(5, queue=["orders", "audit"], changes=CHANGES)
 def alter_queue(world: World, queue: str, changes: dict[str, Any]) -> None:
     model = world.queue(queue)
-    world.http.call("PUT", world.path(queue), changes)
+    force_if_needed(world, "PUT", world.path(queue), changes, may_need_it="dead_letter" in changes)
     queue_changed(world, model, changes)
 
 
@@ -126,8 +148,8 @@ def change_topics(world: World, queue: str, topics: list[str], start: str | int)
     if not world.logs.keys() >= set(topics):
         raise Skip
     start = world.start(topics[0], start)
-    world.http.call("PUT", world.path(queue), {"topics": topics, "start": start_text(start)})
-    if queue not in SUBSCRIPTIONS and world.level() >= 9:
+    force_if_needed(world, "PUT", world.path(queue), {"topics": topics, "start": start_text(start)}, may_need_it=not model.topics <= set(topics))
+    if queue not in SUBSCRIPTIONS:
         model.former_topics |= model.topics - set(topics)
     model.follow(topics, start, time.time())
 

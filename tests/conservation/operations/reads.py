@@ -3,6 +3,7 @@
 import time
 
 from drivers.waiting import eventually, expect
+from model.rules import require
 from world import PERCENTS, TOPICS, Skip, World, pick
 
 from operations.registry import operation
@@ -23,7 +24,9 @@ def read(world: World, topic: str, reader: str = "http", page: int = 1000) -> ob
 
     def attempt() -> int:
         if reader == "http":
-            found = [seen for it in partitions for seen in world.http.read(topic, it, page)]
+            found = [seen for it in partitions for seen in world.http.read(topic, it, page, redriven=False)]
+            copies = [it for it in found if "redriven-for" in it.headers and "redriven-replaces" not in it.headers]
+            require(not copies, "a plain read shows a redriven copy", copies)
         elif reader == "binary":
             found = [seen for it in partitions for seen in world.http.read_batches(topic, it)]
         else:

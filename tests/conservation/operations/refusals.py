@@ -24,7 +24,7 @@ def refuse_queue(world: World, queue: str, invalid: dict) -> None:
 
 @operation(1, refusals=INVALID, queue=SUBSCRIPTIONS, is_new=[False, True], invalid=[{"batch": 0}, {"url": "ftp://127.0.0.1/"}, {"start": "soon"}])
 def refuse_subscription(world: World, queue: str, is_new: bool, invalid: dict) -> None:
-    valid = {"topics": ["orders", UNUSED], "url": world.queue(queue).settings["url"], "filter": {"key": "none"}, "max_deliveries": 7}
+    valid = {"topics": ["orders", UNUSED], "start": "earliest", "url": world.queue(queue).settings["url"], "filter": {"key": "none"}, "max_deliveries": 7}
     expect_refusal(world.http.call("PUT", "/v1/subscriptions/refused" if is_new else world.path(queue), valid | invalid))
 
 

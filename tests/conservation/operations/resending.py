@@ -5,14 +5,12 @@ import time
 from drivers.http import Refused
 from model.rules import require
 from model.subscription import Subscription
-from world import PERCENTS, SUBSCRIPTIONS, Skip, World, pick, start_text
+from world import PERCENTS, SUBSCRIPTIONS, World, pick, start_text
 
 from operations.registry import operation
 
 
 def prepare(world: World, queue: str) -> Subscription:
-    if world.level() < 6:
-        raise Skip
     world.join_writer()
     world.await_markers()
     world.update_model()

@@ -7,7 +7,7 @@ from typing import Any
 
 from drivers.waiting import eventually
 from model.records import Record
-from world import TOPICS, Skip, World
+from world import TOPICS, World
 
 from operations.reads import read
 from operations.registry import operation
@@ -28,8 +28,6 @@ def post(world: World, record: Record, body: str, more: dict[str, str] | None = 
 
 @operation(0, topic=TOPICS, count=[1, 2, 5], keys=[0, 3, 30], size=[10, 1500])
 def receive_webhooks(world: World, topic: str, **shape: Any) -> object:
-    if world.level() < 7:
-        raise Skip
     records = new_records(world, topic, **shape)
     for record in records:
         record.id_header = "event-id"
@@ -54,8 +52,6 @@ def receive_webhooks(world: World, topic: str, **shape: Any) -> object:
 @operation(0, topic=TOPICS, count=[2, 5], keys=[0, 3, 30], size=[10, 1500])
 def receive_shared_delivery(world: World, topic: str, **shape: Any) -> object:
     """Several hooks send their own payloads under one delivery id."""
-    if world.level() < 8:
-        raise Skip
     records = new_records(world, topic, **shape)
     for record in records:
         record.id_header = "x-github-hook-id"

@@ -6,8 +6,9 @@ from typing import Any
 from drivers.http import Refused
 from model.letters import Letters
 from model.subscription import Subscription
-from world import STARTS, SUBSCRIPTIONS, Skip, World
+from world import STARTS, SUBSCRIPTIONS, World
 
+from operations.forcing import force_if_needed
 from operations.queues import create_on_orders, queue_changed, queue_created
 from operations.registry import each, operation
 
@@ -40,11 +41,15 @@ def create_subscription(world: World, queue: str, ordering: dict[str, Any], batc
     world.http.find("DELETE", world.path(queue))
     world.cluster.await_metadata()
     settings = ordering | {"url": f"{world.endpoint.url}/{queue}/{next(world.ids)}/", "batch": batch, "max_deliveries": 2, "backoff": "100ms", "max_backoff": "500ms"}
-    if queue != SUBSCRIPTIONS[0] and world.level() >= 7:
-        settings["stable_ids"] = True
+    if queue == SUBSCRIPTIONS[0]:
+        settings["stable_ids"] = False
     now = time.time()
-    model = Subscription(queue, world.logs, create_on_orders(world, queue, settings, start), now)
+    settings = create_on_orders(world, queue, settings, start)
     world.cluster.await_metadata()
+    if world.level() >= 10:
+        # Below this level, an older node may have created it, with the other default.
+        settings = {"stable_ids": True} | settings
+    model = Subscription(queue, world.logs, settings, now)
     world.letters[queue] = Letters(world.logs, owner=None)
     queue_created(world, model, "orders", start)
 
@@ -56,7 +61,7 @@ def alter_subscription(world: World, queue: str, changes: dict[str, Any]) -> Non
         # The first URL stays a prefix. A new URL does not inherit the headers.
         world.http.call("PUT", world.path(queue), {"url": model.settings["url"] + changes["url"], "headers": {}})
         return
-    world.http.call("PUT", world.path(queue), changes)
+    force_if_needed(world, "PUT", world.path(queue), changes, may_need_it="filter" in changes)
     world.cluster.await_metadata()
     queue_changed(world, model, changes)
 
@@ -69,8 +74,6 @@ def change_filter(world: World, queue: str, to: dict[str, str]) -> None:
 @operation(0, queue=SUBSCRIPTIONS, every=[2, 3, 5])
 def change_event_types(world: World, queue: str, every: int | None) -> None:
     """A record's id serves as its type. The new types admit some of the latest and of the next records, or with None all."""
-    if world.level() < 7:
-        raise Skip
     newest = max((it.id for it in world.queue(queue).records()), default=0)
     types = [str(newest + every * (it - EVENT_TYPES // 4)) for it in range(EVENT_TYPES)] if every else []
     alter_subscription(world, queue, {"event_types": types, "event_type_from": "header:id"})
@@ -86,7 +89,7 @@ def control_subscription(world: World, queue: str, action: str) -> None:
 def respond_with(world: World, queue: str, status: int) -> None:
     """When an endpoint recovers, its owner ends the backoffs. That must bring no delayed message forward."""
     world.endpoint.statuses[queue] = status
-    if status == 204 and queue in world.queues and world.level() >= 6:
+    if status == 204 and queue in world.queues:
         try:
             world.http.call("POST", f"{world.path(queue)}/retry")
         except Refused as refusal:

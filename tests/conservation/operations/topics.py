@@ -10,6 +10,7 @@ from model.records import Record
 from model.rules import Rule
 from world import PERCENTS, TOPICS, Skip, World, pick
 
+from operations.forcing import force_if_needed
 from operations.registry import each, operation
 
 SMALL_SEGMENTS = {"segment_bytes": 4096}
@@ -48,14 +49,14 @@ def topic_created(world: World, topic: str, partitions: int) -> None:
 
 @operation(1, partitions=[1, 1, 2], replicas=[2, 3], cleanup=["delete", "delete", "compact"], compression=["producer", "zstd"])
 def create_topic(world: World, partitions: int = 1, replicas: int = 3, is_mirror: bool = False, **settings: Any) -> None:
-    """Creates `orders`, after deleting it if it exists. Below cluster level 9, it is never a mirror."""
+    """Creates `orders`, after deleting it if it exists."""
     world.join_writer()
     world.cluster.heal()
     world.http.find("DELETE", "/v1/topics/orders")
     world.cluster.await_metadata()
     settings |= SMALL_SEGMENTS | {"partitions": partitions, "replication_factor": min(replicas, len(world.cluster.nodes))}
     world.mirror_id, world.mirror_end = None, 0
-    if is_mirror and world.level() >= 9:
+    if is_mirror:
         world.mirror_id = world.http.call("PUT", "/v1/topics/orders/mirror", {"origin": {"cluster_id": "kafka"}, "settings": settings})["id"]
     else:
         world.http.call("PUT", "/v1/topics/orders", settings)
@@ -66,7 +67,8 @@ def create_topic(world: World, partitions: int = 1, replicas: int = 3, is_mirror
 @operation(3, topic=TOPICS, changes=FORMATS)
 def alter_topic(world: World, topic: str, changes: dict[str, Any]) -> None:
     log = world.log(topic)
-    world.http.call("PATCH", f"/v1/topics/{topic}", changes)
+    is_ordered = any(it.settings.get("key_ordered") and topic in it.topics for it in world.queues.values())
+    force_if_needed(world, "PATCH", f"/v1/topics/{topic}", changes, may_need_it=is_ordered and "partitions" in changes)
     world.cluster.await_metadata()
     log.configure(changes)
 
@@ -129,23 +131,27 @@ def trim(world: World, topic: str, through: int, force: bool = False) -> object:
 
 @operation(1, refusals=REFUSED_TRIMS, topic=TOPICS, through=PERCENTS)
 def force_trim(world: World, topic: str, through: int) -> object:
-    """Does not wait for dead letters, which then lack their contents. Versions before cluster level 6 have no such trim."""
-    if world.http.get("/v1/cluster/level")["level"] < 6:
-        raise Skip
+    """Does not wait for dead letters, which then lack their contents."""
     return trim(world, topic, through, force=True)
 
 
 @operation(3, topic=TOPICS)
-def compact(world: World, topic: str) -> None:
+def compact(world: World, topic: str, force: bool = False) -> None:
+    """Without `force`, it must leave what queues have not finished."""
     log = world.log(topic)
     if not log.compacts:
         raise Skip
     world.cluster.heal()
+    may_wait = not force and any(topic in it.topics and it.keeps_unfinished for it in world.queues.values())
 
     def attempt() -> None:
-        world.http.call("POST", f"/v1/topics/{topic}/compact")
+        world.http.call("POST", f"/v1/topics/{topic}/compact{'?force=true' * force}")
+        if force:
+            world.update_model()
+            for queue in world.queues.values():
+                queue.allow_compaction(topic)
         # Compaction stops at an open transaction, and waits for dead messages that are being copied.
-        if not (world.transactions or world.writer or log.settings.get("min_compaction_lag_ms")):
+        if not (may_wait or world.transactions or world.writer or log.settings.get("min_compaction_lag_ms")):
             left = [it for partition in range(log.settings["partitions"]) for it in log.uncompacted(world.http.read(topic, partition))]
             expect(not left, "compaction keeps replaced records", left)
 

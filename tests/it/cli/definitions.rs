@@ -213,10 +213,6 @@ async fn a_mistake_is_named_with_its_line_before_anything_changes() {
         ),
         ("queues: {packing: {max_deliveries: 0}}", "must be between"),
         (
-            "subscriptions: {s: {topics: [a], url: {env: SHIPPING_URL}}}",
-            "start is needed",
-        ),
-        (
             "subscriptions: {s: {topics: [a], start: latest, url: {env: UNSET}}}",
             "UNSET is not set",
         ),
@@ -224,15 +220,7 @@ async fn a_mistake_is_named_with_its_line_before_anything_changes() {
             "schedules: {s: {topic: a, cron: 61 * * * *, record: {value: 1}}}",
             "minute",
         ),
-        (
-            "subscriptions: {shipping: {topics: [orders, prices]}}",
-            "start is needed",
-        ),
         ("queues: {packing: {max_deliveries: 1}}", "--allow-loss"),
-        (
-            "subscriptions: {shipping: {pause_after: 1h}}",
-            "--allow-loss",
-        ),
         (
             "schedules: {nightly: {topic: reports, missed: skip, record: {value: 1}}}",
             "--allow-loss",

@@ -1,11 +1,13 @@
 //! What people type, and what they get: output, exit code, and what is left behind.
 
+mod apply;
 mod auth;
 mod bench;
 mod compression;
 mod definitions;
 mod guides;
 mod local_cluster;
+mod receipts;
 pub mod schemas;
 mod sharing;
 mod streams;
@@ -195,7 +197,15 @@ async fn every_byte_of_lines_comes_back_in_order() {
     }
     let said = shell
         .feed(
-            &["produce", "lines", "--batch", "1000", "-o", "json"],
+            &[
+                "produce",
+                "lines",
+                "--format=raw",
+                "--batch",
+                "1000",
+                "-o",
+                "json",
+            ],
             &input,
         )
         .json();
@@ -208,7 +218,17 @@ async fn every_byte_of_lines_comes_back_in_order() {
     );
 
     let said = shell
-        .feed(&["produce", "packed", "--compress", "-o", "json"], &input)
+        .feed(
+            &[
+                "produce",
+                "packed",
+                "--format=raw",
+                "--compress",
+                "-o",
+                "json",
+            ],
+            &input,
+        )
         .json();
     assert_eq!(said["durability"], "fsync");
     assert!(

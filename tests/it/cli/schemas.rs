@@ -130,7 +130,7 @@ async fn files_are_read_as_editors_save_them_and_their_type_is_inferred() {
     for (input, cause) in [
         (&b" \n"[..], "stdin: the schema is empty"),
         (b"{\n\"type\": }", "at line 2"),
-        (b"{\n\"doc\": \"\xf6\"}", "line 2: invalid UTF-8"),
+        (b"{\n\"doc\": \"\xf6\"}", "line 2: the text is not UTF-8"),
     ] {
         shell.schema("register s", input).failed(1, cause);
     }

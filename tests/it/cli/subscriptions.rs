@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use serde_json::{Value, json};
 
 use crate::support::receiver::{self, Receiver, Request};
-use crate::support::shell::{Ran, Shell};
+use crate::support::server::Server;
+use crate::support::shell::{self, Ran, Shell};
 use crate::support::wait_until;
 
 /// A receiver whose status a test can change.
@@ -95,14 +96,16 @@ async fn create_sends_every_option_and_set_changes_only_what_is_named() {
     expected["batch"] = json!(20);
     assert_has(&run("set billing --batch 20 -o json").json(), &expected);
     expected["filter"] = json!({"key": "k", "header": ["a:b"], "text": "x"});
-    let filtered = run("set billing --filter-key k --filter-header a=b --filter-text x -o json");
+    let replace = "set billing --filter-key k --filter-header a=b --filter-text x -o json";
+    run(replace).failed(4, "json /city");
+    let filtered = run(&format!("{replace} --force"));
     assert_has(&filtered.json(), &expected);
     expected["filter"] = json!({"any_header": ["a:b", "a:c"], "any_json": ["/n:1"]});
     expected["pause_after_ms"] = json!(60_000);
-    expected["stable_ids"] = json!(true);
+    expected["stable_ids"] = json!(false);
     let any = "--filter-any-header a=b --filter-any-header a=c --filter-any-json /n=1";
     let filtered = run(&format!(
-        "set billing {any} --pause-after 1m --stable-ids -o json"
+        "set billing {any} --force --pause-after 1m --stable-ids false -o json"
     ));
     assert_has(&filtered.json(), &expected);
     (expected["filter"], expected["header_count"]) = (json!({}), json!(0));
@@ -218,11 +221,59 @@ async fn a_subscription_is_tested_paused_redriven_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn set_creates_a_missing_subscription_that_gets_the_stored_records() {
+async fn set_creates_a_missing_subscription_that_gets_the_stored_records_only_on_request() {
     let (shell, endpoint) = (Shell::start(&[]).await, Endpoint::start());
     shell.run(&["produce", "orders", "old"]).ok();
     let set = format!("set billing --endpoint {} -t orders", endpoint.url);
-    assert!(subscription(&shell, &set).text().starts_with("whsec_"));
+    subscription(&shell, &set).failed(4, "start is needed");
+    let created = subscription(&shell, &format!("{set} --start earliest"));
+    assert!(created.text().starts_with("whsec_"));
     assert!(!subscription(&shell, &set).text().contains("whsec_"));
     assert_eq!(endpoint.request(1).await.body, b"old"[..]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_endpoint_that_is_given_as_the_url_of_the_node_gets_no_token() {
+    let server = Server::start_with(&["--push-allow", "127.0.0.1/32"]).await;
+    let (endpoint, node) = (Endpoint::start(), server.node.url());
+    let run = |line: &str, url: &str| {
+        let line = Vec::from_iter(line.split(' ').chain(["--url", url]));
+        let mut command = shell::command(server.dir.path());
+        command.env("PILGRIMAGE_TOKEN", server.admin.token());
+        Ran::new(&line, command.args(&line).output().unwrap())
+    };
+    let create = format!("subscription create acme {} -t invoices", endpoint.url);
+    run(&create, &node).ok();
+    let changed = run("subscription set acme --batch 20 -o json", &node);
+    assert_eq!(changed.json()["batch"], 20);
+    run("source list", &node).ok();
+
+    let lines = [
+        &create,
+        "subscription set acme",
+        "subscription set acme --batch 30",
+        "subscription test acme",
+        "source set shop",
+    ];
+    for (line, status) in lines.into_iter().zip([200, 401, 404, 204, 200]) {
+        endpoint.respond_with(status);
+        run(line, &endpoint.url).failed(2, "does not respond as one");
+    }
+    let probes = endpoint.receiver.at("/hook/v1/whoami");
+    assert_eq!(probes.len(), lines.len());
+    assert!(
+        probes
+            .iter()
+            .all(|it| !it.headers.contains_key("authorization"))
+    );
+    assert!(
+        endpoint
+            .receiver
+            .at("/hook/v1/subscriptions/acme")
+            .is_empty()
+    );
+    // The endpoint may be another cluster.
+    for path in ["/hooks/shop", "/v1/topics/in/publish"] {
+        run("subscription set acme", &format!("{node}{path}")).failed(2, "--endpoint");
+    }
 }

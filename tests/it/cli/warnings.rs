@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::support::caller::Caller;
 use crate::support::shell::{self, Ran, Shell};
-use crate::support::{Node, http, wait_until};
+use crate::support::{Node, wait_until};
 
 const HEADER: &str = "pilgrimage-warning";
 
@@ -22,7 +22,7 @@ fn warns(shell: &Shell, line: &str, warning: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changing_cleanup_warns_of_retention_and_of_consumers() {
+async fn changing_cleanup_warns_of_the_retention_that_it_changes() {
     let shell = Shell::start(&[]).await;
     for (line, warning) in [
         ("topic create t", ""),
@@ -32,13 +32,11 @@ async fn changing_cleanup_warns_of_retention_and_of_consumers() {
             "retention limits are removed",
         ),
         ("topic alter t --cleanup compact", ""),
-        ("queue describe t", "removed without a dead letter"),
-        ("queue set other --topic t", "topic t is compacted"),
-        ("queue set latest --topic t --latest-per-key", ""),
+        ("queue set other --topic t", ""),
         ("topic alter t --cleanup delete", "has no retention limits"),
         (
             "topic alter t --cleanup compact",
-            "compaction does not wait",
+            "retention limits are removed",
         ),
         ("topic alter t --cleanup delete --retention 1d", ""),
     ] {
@@ -47,7 +45,7 @@ async fn changing_cleanup_warns_of_retention_and_of_consumers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dead_letters_that_remain_or_are_about_to_expire_are_reported() {
+async fn dead_letters_that_remain_after_a_redrive_are_reported() {
     let shell = Shell::start(&[]).await;
     let api = Caller::anonymous(&shell.node);
     api.topic("jobs", &["a", "b", "c", "d"]).await;
@@ -59,12 +57,6 @@ async fn dead_letters_that_remain_or_are_about_to_expire_are_reported() {
         .success();
 
     warns(&shell, "queue dead-letters jobs", "");
-    warns(&shell, "topic alter jobs.dead-letters --retention 90m", "");
-    warns(
-        &shell,
-        "queue dead-letters jobs",
-        "pending dead letters within 2 h",
-    );
     warns(&shell, "queue redrive jobs -n 1", "dead letters remain");
     let second = run(&shell, "queue redrive jobs -n 1 -o json");
     assert_eq!(second.json(), json!({"redriven": 1, "more": true}));
@@ -99,21 +91,10 @@ async fn a_key_schema_that_moves_keys_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ways_of_reading_that_can_lose_a_record_say_so() {
+async fn consuming_without_a_receipt_warns_that_a_message_can_be_lost() {
     let node = Node::start().await;
     let api = Caller::anonymous(&node);
     api.topic("messages", &["a"]).await;
-    for (commit, is_warned) in [
-        ("", true),
-        ("&commit=auto", false),
-        ("&commit=manual", false),
-    ] {
-        let url = format!("{}/v1/groups/g/events?topics=messages{commit}", node.url());
-        let mut response = http().get(url).send().await.unwrap();
-        assert_eq!(response.headers().contains_key(HEADER), is_warned);
-        let first = response.chunk().await.unwrap().unwrap();
-        assert_eq!(first.starts_with(b": warning: "), is_warned);
-    }
     let id = api.get("/v1/node").await.json()["brokers"][0].take();
     let consumed = api.post("/consume", json!({"id": id})).await.success();
     assert_eq!(consumed.json(), "a");

@@ -7,5 +7,7 @@ mod firefox;
 mod jobs_example;
 mod providers;
 mod python;
+mod shared_requests;
+mod sharing;
 mod third_party;
 mod typescript;

@@ -89,7 +89,10 @@ fn a_reader_of_events_that_vanishes_without_a_word_takes_no_record_with_it() {
         let out = node.storage().join("events");
         let mut reader = Command::new("curl")
             .args(["-sN", "--local-port", READER])
-            .arg(format!("{}/v1/groups/g/events?topics=t", node.url()))
+            .arg(format!(
+                "{}/v1/groups/g/events?topics=t&commit=auto",
+                node.url()
+            ))
             .stdout(std::fs::File::create(&out).unwrap())
             .spawn()
             .unwrap();

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use pilgrimage::storage::StdDisk;
-use pilgrimage::storage::inspect;
+use pilgrimage_storage::StdDisk;
+use pilgrimage_storage::inspect;
 
 use crate::support::cluster::{Cluster, NAMES};
 

@@ -6,8 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use pilgrimage::client::{Client, ProduceOptions, Publish, Read, Start};
-use pilgrimage::storage::{StdDisk, inspect};
 use pilgrimage::types::{Acks, Code, Offset, Partition, TopicName, TopicPatch, UncleanElection};
+use pilgrimage_storage::{StdDisk, inspect};
 
 use super::PARTITIONS;
 use super::run::Run;

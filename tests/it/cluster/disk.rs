@@ -8,13 +8,17 @@ use std::time::Duration;
 
 use pilgrimage::client::{ProduceOptions, Publish};
 use pilgrimage::types::{Offset, Partition, TopicName, TopicPatch};
+use serde_json::json;
 
 use super::PARTITIONS;
 use super::apart::{apart, done};
 use super::meddler::Meddler;
 use super::run::Run;
 use super::slow::{has_metric, reports};
+use crate::queues::results::full_disk::finish_in_each_way;
+use crate::support::api::Api;
 use crate::support::cluster::{Cluster, NAMES, NODES, loopback, replicated, rounds};
+use crate::support::jobs::{QUEUE, RESULTS, running};
 use crate::support::wait_until;
 
 /// What the file system of a node holds.
@@ -94,6 +98,46 @@ fn a_lower_limit_frees_the_full_disk_of_a_follower() {
         has_metric(&cluster.caller(follower), "full", 0).await;
         let path = "/v1/topics/logs/partitions/0/records/36";
         cluster.caller(follower).get(path).await.expect(200);
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn jobs_are_finished_through_a_full_node_and_on_nearly_full_ones() {
+    let name = "cluster::disk::jobs_are_finished_through_a_full_node_and_on_nearly_full_ones";
+    apart(name, &["mount", "unshare"], || async {
+        let cluster = on_small_disks().await;
+        let apis = [0, 1, 2].map(|node| Api {
+            caller: cluster.caller(node),
+        });
+        apis[0].put(QUEUE, json!({"dead_letter": "failed"})).await;
+        for topic in [RESULTS, "failed", "receipts"] {
+            apis[0].put(&format!("/v1/topics/{topic}"), json!({})).await;
+            apis[0].in_sync(topic, NODES).await;
+        }
+        apis[0].in_sync("__groups", NODES).await;
+        let jobs = running(&apis[0], 3 * (NODES + 1)).await;
+        let mut jobs = jobs.chunks(3);
+        let storage = |node: usize| cluster.seats[node].storage.clone();
+
+        fill(&storage(2), 2 << 20);
+        has_metric(&apis[2].caller, "full", 1).await;
+        finish_in_each_way(&apis[2], jobs.next().unwrap()).await;
+        std::fs::remove_file(storage(2).join("filler")).unwrap();
+
+        (0..NODES).for_each(|node| fill(&storage(node), 7 << 20));
+        for (api, jobs) in apis.iter().zip(jobs) {
+            let unrelated = json!({"records": {"receipts": [{"value": 1}]}});
+            wait_until("new work to be refused", || async {
+                api.caller
+                    .post("/v1/transactions", unrelated.clone())
+                    .await
+                    .status
+                    == 507
+            })
+            .await;
+            finish_in_each_way(api, jobs).await;
+        }
     });
 }
 

@@ -5,13 +5,14 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use pilgrimage::types::TopicName;
+use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 use serde_json::{Value, json};
 
 use super::PARTITIONS;
 use crate::support::caller::Caller;
 use crate::support::cluster::{Cluster, NODES, replicated};
 use crate::support::drill_topic::read_all;
-use crate::support::{Node, command, wait_until};
+use crate::support::{Node, command, snapshot, wait_until};
 
 fn copy(from: &Path, to: &Path) {
     assert!(
@@ -118,6 +119,91 @@ async fn a_restored_node_tells_readers_of_the_loss_and_issues_no_id_twice() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_snapshot_of_a_running_node_issues_no_id_twice_and_keeps_its_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = dir.path().join("data");
+    let mut node = Node::start_in(&storage, &[]).await;
+    let caller = Caller::anonymous(&node);
+    caller.topic("kept", &["kept"]).await;
+    caller.topic("jobs", &[]).await;
+    let [.., held] = issue_ids(&caller, "first").await;
+    let kept = end_position(&caller).await;
+    node.signal(Signal::STOP);
+    // The other threads go on writing until one of them has handled the signal.
+    let pid = Pid::from_raw(node.pid().try_into().unwrap());
+    waitpid(pid, WaitOptions::UNTRACED).unwrap();
+    snapshot::take(&storage);
+    node.signal(Signal::CONT);
+
+    // It is lost in the epoch of the snapshot.
+    caller.publish("kept", "lost").await.success();
+    let lost = end_position(&caller).await;
+    let [lost_producer, _, lost_token] = issue_ids(&caller, "lost").await;
+    node.kill();
+    snapshot::put_back(&storage).await;
+
+    let mut node = Node::start_in(&storage, &[]).await;
+    let caller = Caller::anonymous(&node);
+    caller.publish("kept", "new").await.success();
+    let [producer, _, token] = issue_ids(&caller, "new").await;
+    assert!(lost_producer.as_u64() < producer.as_u64(), "{producer}");
+    assert_ne!(token, lost_token);
+    let new = end_position(&caller).await;
+    node.kill();
+
+    // An ordinary restart changes none of that.
+    let node = Node::start_in(&storage, &[]).await;
+    let caller = Caller::anonymous(&node);
+    caller.publish("kept", "newer").await.success();
+    assert_truncated(&caller, &lost).await;
+    for (from, values) in [(kept, &["new", "newer"][..]), (new, &["newer"][..])] {
+        let page = caller
+            .get(&format!("/v1/topics/kept/records?from={from}"))
+            .await;
+        assert_eq!(page.values(), values);
+    }
+    let accept = json!({"accept": [held, token]});
+    let accepted = caller
+        .post("/v1/queues/jobs/acknowledge", accept)
+        .await
+        .success();
+    assert!(!accepted.body.contains("lock_lost"), "{accepted:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_returns_to_its_snapshots_tells_readers_of_the_loss() {
+    let (mut cluster, topic) = (Cluster::start().await, topic());
+    cluster.create(&topic, replicated()).await;
+    write(&cluster.caller(0), "kept").await;
+    let kept = end_position(&cluster.caller(0)).await;
+    cluster.kill(&[0, 1, 2]);
+    cluster
+        .seats
+        .iter()
+        .for_each(|seat| snapshot::take(&seat.storage));
+    cluster.run(&[0, 1, 2]).await;
+    cluster.settled(&topic).await;
+    write(&cluster.caller(0), "lost").await;
+    let lost = end_position(&cluster.caller(0)).await;
+    cluster.kill(&[0, 1, 2]);
+    for seat in cluster.seats.iter() {
+        snapshot::put_back(&seat.storage).await;
+    }
+
+    cluster.run(&[0, 1, 2]).await;
+    cluster.settled(&topic).await;
+    write(&cluster.caller(1), "new").await;
+    for node in 0..NODES {
+        let caller = cluster.caller(node);
+        assert_truncated(&caller, &lost).await;
+        let page = caller
+            .get(&format!("/v1/topics/kept/records?from={kept}"))
+            .await;
+        assert_eq!(page.values(), ["new"; PARTITIONS as usize]);
+    }
+}
+
 /// The poll that commits the page `polled`.
 fn committing(polled: &Value) -> Value {
     json!({"member": polled["member"], "generation": polled["generation"], "commit": polled["next"]})
@@ -163,7 +249,7 @@ async fn a_member_from_before_a_restore_cannot_commit_past_new_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_moved_directory_is_no_restore_unless_the_operator_says_so() {
+async fn a_moved_directory_is_no_restore_but_a_copied_one_is() {
     let dir = tempfile::tempdir().unwrap();
     let [before, after] = ["before", "after"].map(|name| dir.path().join(name));
     let next_schema_id = async |storage: &Path, name: &str| {
@@ -175,7 +261,8 @@ async fn a_moved_directory_is_no_restore_unless_the_operator_says_so() {
     assert_eq!(next_schema_id(&before, "a").await, 1);
     std::fs::rename(&before, &after).unwrap();
     assert_eq!(next_schema_id(&after, "b").await, 2);
-    std::fs::write(after.join("restored"), "").unwrap();
+    back_up(&after);
+    restore(&after);
     let skipped = next_schema_id(&after, "c").await;
     assert!(100_000 < skipped);
     assert_eq!(next_schema_id(&after, "d").await, skipped + 1);

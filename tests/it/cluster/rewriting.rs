@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use pilgrimage::client::Client;
 use pilgrimage::record::Header;
-use pilgrimage::storage::{StdDisk, inspect};
 use pilgrimage::types::{Partition, TopicName};
+use pilgrimage_storage::{StdDisk, inspect};
 use reqwest::Method;
 use serde_json::{Value, json};
 

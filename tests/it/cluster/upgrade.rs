@@ -1,43 +1,52 @@
-//! A rolling upgrade from earlier releases, under load.
+//! A rolling upgrade from the previous release, under load.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use pilgrimage::types::{Code, TopicName};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::network::others;
 use super::strict::{Producers, Sent};
 use crate::support::api::{Api, list};
 use crate::support::cluster::{Cluster, NAMES, NODES, loopback, replicated};
+use crate::support::jobs::{
+    Endings, JOBS, QUEUE, RESULTS, all_stored, complete, done, id_of, numbered, record, running,
+    sorted, stored, take, untimed,
+};
 use crate::support::{BINARY, command, eventually, require, wait_until};
 
-/// The level of this version.
-const LEVEL: u32 = 9;
+/// The levels of the previous release and of this version.
+const PREVIOUS_LEVEL: u32 = 9;
+const LEVEL: u32 = 10;
 
-/// Releases below this level fail the requests that a coordinator is serving when it moves.
-const FIRST_LEVEL_WITH_COORDINATOR_HANDOVER: u32 = 4;
-
-/// Restarts a node of a cluster at `level` with `binary`, while the others take writes.
+/// Restarts a node with `binary`, while the others take writes and run jobs.
 async fn restart(
     cluster: &mut Cluster,
-    level: u32,
     topic: &TopicName,
     node: usize,
     binary: &Path,
     sent: &mut Sent,
+    finished: &mut Vec<Value>,
 ) {
     let producers = Producers::start(others(node).map(|other| cluster.caller(other)), topic);
-    producers.progress().await;
-    assert!(cluster.terminate(node).await.success());
-    producers.progress().await;
-    cluster.seats[node].binary = binary.to_owned();
-    cluster.run(&[node]).await;
-    cluster.settled(topic).await;
+    let apis = Vec::from_iter(others(node).map(|other| api(cluster, other)));
+    // The node hands out a job before its restart, and takes its result afterwards.
+    let held = running(&api(cluster, node), 1).await;
+    let restarting = async {
+        producers.progress().await;
+        assert!(cluster.terminate(node).await.success());
+        producers.progress().await;
+        cluster.seats[node].binary = binary.to_owned();
+        cluster.run(&[node]).await;
+        cluster.settled(topic).await;
+    };
+    finished.extend(run_jobs_during(&apis, restarting).await);
+    store_results(&api(cluster, node), &held).await;
+    finished.extend(held);
+    assert_jobs(cluster, finished).await;
     producers.finish(sent).await;
-    if level < FIRST_LEVEL_WITH_COORDINATOR_HANDOVER {
-        leaders_balanced(cluster).await;
-    }
 
     // Metadata that either version writes reaches the other.
     let name = uuid::Uuid::new_v4().simple().to_string();
@@ -74,10 +83,59 @@ async fn restart(
         caller.post(&path, json!({})).await.success();
     }
 
-    // So does the state of a queue, whose stored form changes at level 5.
+    // So does the state of a queue.
     assert_queue(cluster).await;
     use_queue(cluster, node).await;
     assert_queue(cluster).await;
+}
+
+fn api(cluster: &Cluster, node: usize) -> Api {
+    let caller = cluster.caller(node);
+    Api { caller }
+}
+
+/// A caller waits for jobs on one node and a worker finishes them on the next, until `change` is over. Returns their messages.
+async fn run_jobs_during(apis: &[Api], change: impl Future<Output = ()>) -> Vec<Value> {
+    let is_over = Cell::new(false);
+    let changing = async {
+        change.await;
+        is_over.set(true);
+    };
+    let working = async {
+        let mut finished = Vec::new();
+        for turn in (0..).take_while(|_| !is_over.get()) {
+            let [caller, worker] = [turn, turn + 1].map(|it| &apis[it % apis.len()]);
+            let mut endings = Endings::open(&caller.caller, numbered(2)).await;
+            let jobs = take(worker, 2).await;
+            store_results(worker, &jobs).await;
+            let told = sorted(jobs.iter().map(done).collect());
+            assert_eq!(endings.rest().await, told);
+            finished.extend(jobs);
+        }
+        finished
+    };
+    tokio::join!(working, changing).0
+}
+
+async fn store_results(worker: &Api, jobs: &[Value]) {
+    let response = complete(&worker.caller, jobs).await;
+    assert_eq!(response, all_stored(jobs.len()));
+}
+
+/// Every node finds each result once in its topic, and knows the first and the last job.
+async fn assert_jobs(cluster: &Cluster, finished: &[Value]) {
+    let records = sorted(finished.iter().map(record).collect());
+    for api in (0..NODES).map(|node| api(cluster, node)) {
+        eventually("each result once", async || {
+            let found = sorted(stored(&api, 0).await);
+            require(found == records, json!(found))
+        })
+        .await;
+        for job in [&finished[0], finished.last().unwrap()] {
+            let found = api.get(&format!("{JOBS}/{}", id_of(job))).await;
+            assert_eq!(untimed(found), done(job)["job"]);
+        }
+    }
 }
 
 /// Waits until the controller has no leader left to move: each node leads its share of each topic, and of all together.
@@ -85,8 +143,7 @@ async fn leaders_balanced(cluster: &Cluster) {
     let is_even =
         |counts: &[usize; NODES]| counts.iter().all(|a| counts.iter().all(|b| *a <= b + 1));
     for node in 0..NODES {
-        let caller = cluster.caller(node);
-        let api = Api { caller };
+        let api = api(cluster, node);
         let topics = list(&api.get("/v1/topics").await["topics"]);
         let names = topics.iter().map(|topic| topic["name"].as_str().unwrap());
         let names = BTreeSet::from_iter(names.chain(["__groups"]));
@@ -156,48 +213,7 @@ async fn committed(cluster: &Cluster, node: usize) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak: needs a build of the previous release"]
 async fn a_cluster_rolls_forward_and_back_and_is_finalized() {
-    roll("PILGRIMAGE_PREVIOUS_BINARY", 8).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: needs a build of version 0.6.0"]
-async fn a_cluster_rolls_from_level_7_too() {
-    roll("PILGRIMAGE_LEVEL_7_BINARY", 7).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: needs a build of version 0.5.0"]
-async fn a_cluster_rolls_from_level_6_too() {
-    roll("PILGRIMAGE_LEVEL_6_BINARY", 6).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: needs a build of version 0.4.0"]
-async fn a_cluster_rolls_from_level_5_too() {
-    roll("PILGRIMAGE_LEVEL_5_BINARY", 5).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: needs a build of version 0.3.0"]
-async fn a_cluster_rolls_from_level_4_too() {
-    roll("PILGRIMAGE_LEVEL_4_BINARY", 4).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: needs a build of version 0.2.0"]
-async fn a_cluster_rolls_from_level_3_too() {
-    roll("PILGRIMAGE_LEVEL_3_BINARY", 3).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: needs a build of version 0.1.0"]
-async fn a_cluster_rolls_from_level_2_too() {
-    roll("PILGRIMAGE_LEVEL_2_BINARY", 2).await;
-}
-
-/// `variable` names the binary of the release, whose clusters run at `level`.
-async fn roll(variable: &str, level: u32) {
-    let old = std::env::var_os(variable).unwrap_or_else(|| panic!("{variable}: run .ci/soak"));
+    let old = std::env::var_os("PILGRIMAGE_PREVIOUS_BINARY").expect("run .ci/soak");
     let (old, new) = (PathBuf::from(old), PathBuf::from(BINARY));
     let dir = tempfile::tempdir().unwrap();
     let key = dir.path().join("master.key");
@@ -215,10 +231,8 @@ async fn roll(variable: &str, level: u32) {
         seat.require_auth();
         seat.environment
             .push(("PILGRIMAGE_MASTER_KEY_FILE", key.display().to_string()));
-        if 3 <= level {
-            let store = format!("file://{}", dir.path().join("bucket").display());
-            seat.environment.push(("PILGRIMAGE_OBJECT_STORE", store));
-        }
+        let store = format!("file://{}", dir.path().join("bucket").display());
+        seat.environment.push(("PILGRIMAGE_OBJECT_STORE", store));
     }
     let mut cluster = Cluster::seated(dir, seats).await;
     let (topic, mut sent) = ("kept".parse().unwrap(), Sent::default());
@@ -232,6 +246,9 @@ async fn roll(variable: &str, level: u32) {
         .success();
     let settings = json!({"lock": "12h"});
     caller.put("/v1/queues/jobs", settings).await.success();
+    caller.topic(RESULTS, &[]).await;
+    caller.put(QUEUE, json!({})).await.success();
+    let mut finished = Vec::new();
     cluster.settled(&"__groups".parse().unwrap()).await;
     leaders_balanced(&cluster).await;
     use_queue(&cluster, 0).await;
@@ -239,7 +256,7 @@ async fn roll(variable: &str, level: u32) {
 
     for binary in [&new, &old, &new] {
         for node in 0..NODES {
-            restart(&mut cluster, level, &topic, node, binary, &mut sent).await;
+            restart(&mut cluster, &topic, node, binary, &mut sent, &mut finished).await;
             if node == 1 && *binary == new {
                 let refused = cluster.clients()[0].finalize_upgrade().await.unwrap_err();
                 assert_eq!(refused.code(), Some(Code::Conflict));
@@ -247,22 +264,20 @@ async fn roll(variable: &str, level: u32) {
             }
         }
     }
-    // Version 0.1.0 fails requests when it stops.
-    if level == 2 {
-        sent.failures.clear();
-    }
 
     let producers = Producers::start((0..NODES).map(|node| cluster.caller(node)), &topic);
     assert_eq!(
         cluster.clients()[0].cluster_level().await.unwrap().level,
-        level
+        PREVIOUS_LEVEL
     );
-    assert_eq!(
-        cluster.clients()[0].finalize_upgrade().await.unwrap().level,
-        LEVEL
-    );
+    let finalizing = async {
+        let finalized = cluster.clients()[0].finalize_upgrade().await.unwrap();
+        assert_eq!(finalized.level, LEVEL);
+    };
+    let apis = Vec::from_iter((0..NODES).map(|node| api(&cluster, node)));
+    finished.extend(run_jobs_during(&apis, finalizing).await);
     producers.finish(&mut sent).await;
-    restart(&mut cluster, LEVEL, &topic, 0, &new, &mut sent).await;
+    restart(&mut cluster, &topic, 0, &new, &mut sent, &mut finished).await;
     assert_eq!(sent.failures, [""; 0]);
 
     assert!(cluster.terminate(2).await.success());
@@ -284,7 +299,7 @@ async fn roll(variable: &str, level: u32) {
         sent.assert_stored(client, &topic).await;
     }
     assert_queue(&cluster).await;
-    // Exits are stored from level 5, at which one message has died.
+    assert_jobs(&cluster, &finished).await;
     let queue = cluster.caller(2).get("/v1/queues/jobs").await.success();
     assert!(queue.json()["exits"]["dead_lettered"].as_u64() >= Some(1));
 }

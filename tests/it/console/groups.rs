@@ -243,6 +243,15 @@ async fn dead_letters_tell_why_and_are_sent_back_after_a_preview() {
     });
     assert_eq!(stored[5..], sent);
 
+    browser.click("nav a", Some("Topics")).await;
+    browser.find("h1", Some("Topics")).await;
+    browser.click("td a", Some("emails")).await;
+    let lines =
+        |count| format!("return document.querySelectorAll('.record-line').length === {count}");
+    browser.until(&lines(5)).await;
+    browser.click("[name=redriven]", None).await;
+    browser.until(&lines(7)).await;
+
     // The group that tracks redrives stays hidden without its queue.
     browser.click("nav a", Some("Topics")).await;
     browser.find("h1", Some("Topics")).await;

@@ -74,7 +74,7 @@ pub(crate) async fn produce(node: &Node, topic: &str, records: Value) {
 }
 
 pub(crate) async fn records(node: &Node, topic: &str) -> Vec<Value> {
-    let url = format!("{}/v1/topics/{topic}/records?from=earliest", node.url());
+    let url = format!("{}/v1/topics/{topic}/records?redriven=true", node.url());
     let mut page: Value = crate::support::http()
         .get(url)
         .send()

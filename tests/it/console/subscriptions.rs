@@ -137,13 +137,21 @@ async fn a_subscription_is_managed_in_the_console_and_its_records_stay_text() {
     press("Change").await;
     browser.click("dialog summary", None).await;
     fill(&browser, "filter", "text=paid").await;
+    confirm("Save").await;
     says(
         &browser,
-        ".dropped p",
-        &format!("Saving drops key={MARKUP}"),
+        ".preview p",
+        "The change of filter drops conditions",
     )
     .await;
-    confirm("Cancel").await;
+    let kept = client.subscription(&name).await.unwrap().filter.key;
+    assert_eq!(kept.as_deref(), Some(MARKUP));
+    browser.click("dialog [name=consent]", None).await;
+    confirm("Save").await;
+    browser
+        .until("return !document.querySelector('dialog')")
+        .await;
+    assert_eq!(client.subscription(&name).await.unwrap().filter.key, None);
 
     press("Rotate secret").await;
     confirm("Rotate secret").await;

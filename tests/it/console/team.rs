@@ -101,7 +101,7 @@ impl Site {
             .post("/v1/queues/mails/acknowledge", reject)
             .await
             .success();
-        let crm = json!({"topics": ["orders"], "url": endpoint.url, "max_deliveries": 1});
+        let crm = json!({"topics": ["orders"], "start": "earliest", "url": endpoint.url, "max_deliveries": 1});
         admin.put("/v1/subscriptions/crm", crm).await.success();
         let report = json!({"topic": "orders", "record": {"value": 1}, "cron": "0 0 29 2 *"});
         admin.put("/v1/schedules/report", report).await.success();

@@ -35,7 +35,7 @@ async fn support_sees_the_timeline_of_a_hostile_key_and_cannot_consume() {
         .post("/v1/queues/orders/acknowledge", reject)
         .await
         .success();
-    let hook = json!({"topics": ["orders"], "url": receiver.url, "max_deliveries": 1});
+    let hook = json!({"topics": ["orders"], "start": "earliest", "url": receiver.url, "max_deliveries": 1});
     for name in ["crm", "secret"] {
         admin
             .put(&format!("/v1/subscriptions/{name}"), hook.clone())

@@ -66,6 +66,7 @@ async fn an_event_is_followed_from_its_source_to_its_customer() {
         fill(&browser, "subscription", name).await;
         fill(&browser, "url", &endpoint.url).await;
         fill(&browser, "topics", "payments").await;
+        browser.click("dialog option[value=earliest]", None).await;
         fill(&browser, "event_types", name).await;
         fill(&browser, "event_type_from", "/type").await;
         fill(&browser, "secret", SECRET).await;

@@ -148,7 +148,7 @@ async fn subscriptions_and_schedules_that_do_not_deliver_are_not_healthy() {
     endpoint.respond_with(500);
     admin.topic("orders", &["a"]).await;
     for (name, deliveries) in [("once", 1), ("retry", 5)] {
-        let settings = json!({"topics": ["orders"], "url": endpoint.url, "max_deliveries": deliveries, "backoff": "10m"});
+        let settings = json!({"topics": ["orders"], "start": "earliest", "url": endpoint.url, "max_deliveries": deliveries, "backoff": "10m"});
         admin
             .put(&format!("/v1/subscriptions/{name}"), settings)
             .await
@@ -283,7 +283,7 @@ async fn a_paused_subscription_that_is_full_says_so() {
     caller
         .put(
             path,
-            json!({"topics": ["t"], "url": endpoint.url, "fair": true}),
+            json!({"topics": ["t"], "start": "earliest", "url": endpoint.url, "fair": true}),
         )
         .await
         .success();

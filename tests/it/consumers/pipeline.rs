@@ -11,8 +11,8 @@ use pilgrimage::api::v1::{
     ProduceRequest, QueuePatch, ResetRequest, TransactionGroup, TransactionRequest,
 };
 use pilgrimage::client::{Client, ClientError, ClientOptions, ProduceOptions};
-use pilgrimage::telemetry::{COORDINATOR_AUDITS, COORDINATORS_ASTRAY};
 use pilgrimage::types::{GroupName, TopicName, TopicPatch};
+use pilgrimage_core::telemetry::{COORDINATOR_AUDITS, COORDINATORS_ASTRAY};
 use rustix::process::Signal;
 use serde_json::value::RawValue;
 use tokio::sync::watch;

@@ -197,7 +197,8 @@ async fn a_hanging_store_holds_up_no_dead_letter_or_compaction_of_another_topic(
     let copied = tokio::time::timeout(PATIENCE, bystanders).await;
     copied.expect("the dead letters waited for the store");
     node.post("/v1/topics/hot/records", records(0..1)).await;
-    node.post("/v1/topics/hot/compact", Value::Null).await;
+    node.post("/v1/topics/hot/compact?force=true", Value::Null)
+        .await;
     node.shows("/v1/topics/hot", "/compaction/removed_records", json!(1))
         .await;
 

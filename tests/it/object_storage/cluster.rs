@@ -14,7 +14,7 @@ use crate::support::{INTERVAL, eventually, require};
 const IDLE: Duration = INTERVAL.saturating_mul(4);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_replicas_copy_only_the_tail_and_then_the_idle_cluster_makes_no_request() {
+async fn new_replicas_copy_only_the_tail_and_then_the_idle_cluster_writes_only_heartbeats() {
     const END: u64 = OBJECT + 10;
     let site = Site::with_minio().await;
     let mut nodes = site.cluster(1, "").await;
@@ -54,21 +54,28 @@ async fn new_replicas_copy_only_the_tail_and_then_the_idle_cluster_makes_no_requ
         assert_records(&format!("replica=local on {}", node.name), &read, 0..END);
     }
 
-    let latest = Cell::new((0.0, Instant::now()));
-    eventually("the requests to the store to end", async || {
-        let mut requests = 0.0;
+    let requests = async |labels: &str| {
+        let mut sum = 0.0;
         for node in &nodes {
-            requests += node
-                .metric("object_store_requests_total")
-                .await
-                .unwrap_or(0.0);
+            let series = format!("object_store_requests_total{labels}");
+            sum += node.metric(&series).await.unwrap_or(0.0);
         }
-        if requests != latest.get().0 {
-            latest.set((requests, Instant::now()));
+        sum
+    };
+    // A restore point needs a listing.
+    let latest = Cell::new((0.0, 0.0, Instant::now()));
+    eventually("all requests but those of heartbeats to end", async || {
+        let (lists, all) = (requests(r#"{operation="list""#).await, requests("").await);
+        if lists != latest.get().0 {
+            latest.set((lists, all, Instant::now()));
         }
-        let quiet = latest.get().1.elapsed();
-        let seen = format!("{requests} requests, the last one {quiet:?} ago");
-        require(0.0 < requests && IDLE < quiet, seen)
+        let (quiet, made) = (latest.get().2.elapsed(), all - latest.get().1);
+        // Each of three nodes makes one write and two reads a second.
+        let is_idle = IDLE < quiet && made <= 9.0 * (quiet.as_secs_f64() + 1.0);
+        require(
+            0.0 < lists && is_idle,
+            format!("{made} requests in {quiet:?}"),
+        )
     })
     .await;
     // Nothing is waiting for an upload, so there is nothing to warn of.

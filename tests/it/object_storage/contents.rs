@@ -70,7 +70,7 @@ impl Contents {
         node.put("/v1/topics/typed/schema", binding).await;
 
         let receiver = Receiver::start(|_| status(204));
-        let hook = json!({"topics": ["events"], "url": format!("{}/hook", receiver.url)});
+        let hook = json!({"topics": ["events"], "start": "earliest", "url": format!("{}/hook", receiver.url)});
         let hook = node.put("/v1/subscriptions/hook", hook).await;
         node.append("events", 0..3).await;
         receiver.wait("/hook", 3).await;

@@ -204,7 +204,7 @@ fn corrupt(directory: &Path, topic_id: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_corrupt_object_fails_the_restore_of_a_backup_cleanly_but_not_that_of_a_bucket() {
+async fn a_corrupt_object_fails_a_restore_cleanly_unless_the_loss_is_accepted() {
     let site = Site::with_directory();
     let node = site.start("one", "").await;
     let bad = node.create_cold("bad", 10).await;
@@ -227,15 +227,17 @@ async fn a_corrupt_object_fails_the_restore_of_a_backup_cleanly_but_not_that_of_
 
     corrupt(&site.bucket(), &bad);
     corrupt(&site.bucket(), &state);
-    let node = site.start("new", "--restore").await;
+    site.refuses(
+        "new",
+        site.start_command("new", "--restore"),
+        &["--accept-data-loss"],
+    );
+    let node = site.start("new", "--restore --accept-data-loss").await;
     let lacking = "is incomplete: 2 partitions of topics bad and state lack the records";
     let findings = node.get("/v1/cluster").await["findings"].to_string();
     assert!(findings.contains(lacking), "{findings}");
     let log = site.log("new");
-    assert!(
-        log.contains("the restore is incomplete") && log.contains("taken the bucket over"),
-        "{log}"
-    );
+    assert!(log.contains("the restore is incomplete"), "{log}");
     assert_records("good", &node.read("good").await, 0..OBJECT);
     node.append("bad", 10..11).await;
     let appended = node.post("/v1/topics/state/records", keyed).await;

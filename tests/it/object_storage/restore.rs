@@ -2,9 +2,10 @@
 
 use serde_json::json;
 
-use super::api::{assert_problem, assert_records, read_path};
+use super::api::{OBJECT, assert_problem, assert_records, read_path};
 use super::contents::{Contents, ORDERS};
 use super::site::{Member, Site};
+use crate::support::snapshot;
 
 /// Loses every disk, with some records that the bucket never got.
 async fn lose_and_restore(mut site: Site, size: usize) {
@@ -109,7 +110,7 @@ async fn a_cluster_whose_bucket_was_taken_over_stops_writing_to_it() {
     let site = Site::with_minio().await;
     let mut old = site.start("one", "").await;
     old.create_cold("orders", 20).await;
-    let new = site.start("new", "--restore").await;
+    let new = site.take_over("new", std::slice::from_ref(&old)).await;
     new.append("orders", 20..30).await;
     new.offload("orders").await;
 
@@ -161,4 +162,60 @@ async fn a_node_of_a_cluster_runs_a_round_when_it_stops() {
     nodes.into_iter().for_each(Member::destroy);
     let node = site.start("new", "--restore").await;
     assert_records("orders", &node.read("orders").await, 0..5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_is_refused_while_any_node_of_an_idle_cluster_runs() {
+    let site = Site::with_directory();
+    let mut nodes = site.cluster(3, "").await;
+    nodes[0].create_cold("orders", 5).await;
+    let owners = site.objects("owner/");
+    for node in &mut nodes {
+        let rehearsal = site.start_command("new", "--restore");
+        site.refuses("new", rehearsal, &["is still running. to rehearse"]);
+        assert!(node.process.terminate().success());
+    }
+    assert_eq!(site.objects("owner/"), owners);
+    assert_eq!(site.objects("heartbeats/"), [].into());
+    let node = site.start("new", "--restore").await;
+    assert_records("orders", &node.read("orders").await, 0..5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_stops_at_a_missing_object_that_it_would_not_read() {
+    let site = Site::with_directory();
+    let mut node = site.start("one", "").await;
+    let id = node.create_cold("orders", OBJECT).await;
+    node.append("orders", OBJECT..2 * OBJECT).await;
+    node.evict("orders", 2 * OBJECT).await;
+    assert!(node.process.terminate().success());
+    let oldest = site.data_objects(&id).remove(0);
+    let (path, away) = (site.bucket().join(&oldest), site.path("away"));
+    std::fs::rename(&path, &away).unwrap();
+    site.refuses("new", site.start_command("new", "--restore"), &[&oldest]);
+    std::fs::rename(away, path).unwrap();
+    let node = site.start("new", "--restore").await;
+    assert_records("orders", &node.read("orders").await, 0..2 * OBJECT);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_that_is_older_than_its_bucket_is_refused_however_often_it_starts() {
+    let site = Site::with_directory();
+    let mut node = site.start("one", "").await;
+    node.create_cold("orders", 5).await;
+    assert!(node.process.terminate().success());
+    snapshot::take(&site.path("one"));
+    let mut node = site.start("one", "").await;
+    node.append("orders", 5..10).await;
+    assert!(node.process.terminate().success());
+    snapshot::put_back(&site.path("one")).await;
+    for _ in 0..10 {
+        site.refuses(
+            "one",
+            site.start_command("one", ""),
+            &["newer restore point"],
+        );
+    }
+    let node = site.start("new", "--restore").await;
+    assert_records("orders", &node.read("orders").await, 0..10);
 }

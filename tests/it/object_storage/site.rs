@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use reqwest::Method;
+use rustix::process::Signal;
 use serde_json::Value;
 
 use super::minio::{ACCESS_KEY, BUCKET, Minio, SECRET_KEY};
@@ -251,6 +252,14 @@ impl Site {
             node.ready().await;
         }
         nodes[0].voters(size).await;
+    }
+
+    /// Restores from the bucket while its own nodes are frozen, so that they seem to be gone.
+    pub async fn take_over(&self, name: &'static str, from: &[Member]) -> Member {
+        from.iter().for_each(|it| it.process.signal(Signal::STOP));
+        let member = self.start(name, "--restore").await;
+        from.iter().for_each(|it| it.process.signal(Signal::CONT));
+        member
     }
 
     /// Expects a start to exit with 1, and its error to contain one of `causes`, in any case.

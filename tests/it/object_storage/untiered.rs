@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::site::Site;
 use crate::support::api::{Api, list};
+use crate::support::jobs::id_of;
 use crate::support::{eventually, require};
 
 /// A value, and what its base64 contains at any alignment.
@@ -103,6 +104,46 @@ async fn dead_letters_of_an_untiered_topic_stay_out() {
     assert_eq!([&message["key"], &message["value"]], [PRIVATE.0; 2]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_results_of_untiered_jobs_stay_out_or_lack_their_keys() {
+    let site = Site::with_directory();
+    let node = site.start("one", "").await;
+    node.create("public", json!({})).await;
+    node.create("private", json!({"tiered": false})).await;
+    node.create("chosen.results", json!({})).await;
+    append_private(&node, "private").await;
+    for (queue, first, value, is_tiered) in [
+        ("new", "result", PRIVATE.0, false),
+        ("reporting", "progress", PRIVATE.0, false),
+        ("chosen", "result", "3 files", true),
+    ] {
+        let path = format!("/v1/queues/{queue}");
+        node.put(&path, json!({"topics": ["private"]})).await;
+        let acquired = node
+            .post(&format!("{path}/acquire"), json!({"wait": "30s"}))
+            .await;
+        let message = &acquired["messages"][0];
+        let (job, token) = (format!("{path}/jobs/{}", id_of(message)), &message["token"]);
+        if first == "progress" {
+            node.post(
+                &format!("{job}/progress"),
+                json!({"token": token, "values": [value]}),
+            )
+            .await;
+        }
+        node.post(
+            &format!("{job}/result"),
+            json!({"token": token, "value": value}),
+        )
+        .await;
+        assert_eq!(node.get(&job).await["key"], PRIVATE.0);
+        let topic = node.get(&format!("/v1/topics/{queue}.results")).await;
+        assert_eq!(topic["tiered"], is_tiered, "{queue}");
+    }
+    node.offload("chosen.results").await;
+    assert_kept_out(&site, &node).await;
+}
+
 /// The restored `__groups` shows what the bucket has of it, also if that is encrypted.
 async fn transactions_stay_out(site: Site) {
     let node = site.start("one", "").await;
@@ -125,7 +166,7 @@ async fn transactions_stay_out(site: Site) {
 
     let mut node = site.start("one", "--restore").await;
     let mut log = String::new();
-    for partition in 0..u64::from(pilgrimage::types::limits::GROUPS_PARTITIONS) {
+    for partition in 0..u64::from(pilgrimage_core::types::limits::GROUPS_PARTITIONS) {
         log += &json!(node.read_from("__groups", partition, "earliest").await.0).to_string();
     }
     assert_eq!((has(&log, PUBLIC), has(&log, PRIVATE)), (true, false));
@@ -157,4 +198,36 @@ async fn an_encrypted_decision_lacks_its_untiered_records_too() {
     let mut site = Site::with_directory();
     site.encrypt();
     transactions_stay_out(site).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_has_nothing_of_a_deleted_topic_and_the_rest_of_its_transactions() {
+    let site = Site::without_store();
+    let nodes = site.cluster(3, "").await;
+    let records = json!({"private": [{"value": PRIVATE.0}], "public": [{"value": PUBLIC.0}]});
+    for topic in ["private", "public"] {
+        nodes[0].create(topic, json!({})).await;
+    }
+    nodes[0]
+        .post("/v1/transactions", json!({"records": records}))
+        .await;
+    nodes[0].delete("/v1/topics/private").await;
+    site.run_at(&nodes[1], "backup backup").await.ok();
+    drop(nodes);
+
+    let finds = |text: &str| {
+        let mut grep = std::process::Command::new("grep");
+        grep.args(["-rq", text])
+            .arg(site.path("backup"))
+            .status()
+            .unwrap()
+            .success()
+    };
+    assert_eq!(
+        [PUBLIC.1, PRIVATE.0, PRIVATE.1].map(finds),
+        [true, false, false]
+    );
+    site.run("restore backup --storage new").ok();
+    let node = site.start("new", "").await;
+    assert_eq!(node.caller.read("public").await.values(), [PUBLIC.0]);
 }

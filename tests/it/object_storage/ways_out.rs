@@ -1,7 +1,7 @@
 //! A cluster gets over lost objects of `__groups`, a takeover and an emptied bucket.
 
 use pilgrimage::record::partition_for_key;
-use pilgrimage::types::limits::GROUPS_PARTITIONS;
+use pilgrimage_core::types::limits::GROUPS_PARTITIONS;
 use serde_json::json;
 
 use super::api::{OBJECT, assert_records, records};
@@ -43,7 +43,12 @@ async fn a_missing_object_of_the_groups_costs_only_the_changes_in_it() {
     node.destroy();
     site.remove_objects(missing);
 
-    let mut node = site.start("new", "--restore").await;
+    site.refuses(
+        "new",
+        site.start_command("new", "--restore"),
+        &["--accept-data-loss"],
+    );
+    let mut node = site.start("new", "--restore --accept-data-loss").await;
     assert_eq!(list(&node.get("/v1/groups").await["groups"]).len(), 2);
     assert_records("the queue", &node.drain(jobs, 4).await, 0..4);
     node.commit(lost, "orders", 6).await;
@@ -85,7 +90,7 @@ async fn a_cluster_takes_its_bucket_back_once_with_the_restart_of_one_node() {
     let mut nodes = site.cluster(3, "").await;
     nodes[0].append("orders", 0..5).await;
     nodes[0].offload("orders").await;
-    let stranger = site.start("new", "--restore").await;
+    let stranger = site.take_over("new", &nodes).await;
     stranger.delete("/v1/topics/orders").await;
     eventually("the stranger to sweep", async || {
         require(site.objects("topics/").is_empty(), "objects")
@@ -103,7 +108,7 @@ async fn a_cluster_takes_its_bucket_back_once_with_the_restart_of_one_node() {
         .shows("/v1/object-store", "/taken_over", json!(false))
         .await;
 
-    let restored = site.start("newer", "--restore").await;
+    let restored = site.take_over("newer", &nodes).await;
     assert_records("orders", &restored.read("orders").await, 0..10);
     nodes[2].process.kill();
     nodes[2] = site.start("three", &flags).await;

@@ -79,7 +79,7 @@ async fn a_full_node_refuses_every_new_object_and_keeps_those_that_it_has_workin
     wide.await.failed(422, "leaves no room for topic wide");
     fill(&api, &[900_000, 200_000, 40_000, 8_000, 1_000]).await;
 
-    let hook = json!({"topics": ["t"], "url": "http://127.0.0.1:9/"});
+    let hook = json!({"topics": ["t"], "start": "earliest", "url": "http://127.0.0.1:9/"});
     let schedule = json!({"topic": "t", "record": {"value": "tick"}, "every": "1h"});
     let creations = [
         (Method::PUT, "/v1/topics/new", json!({})),
@@ -222,7 +222,7 @@ async fn a_subscription_is_refused_if_its_queue_would_not_fit() {
 
     let endpoint = Receiver::start(|_| status(200));
     let subscribe = async |topic: &str| {
-        let settings = json!({"topics": [topic], "url": endpoint.url});
+        let settings = json!({"topics": [topic], "start": "earliest", "url": endpoint.url});
         api.put("/v1/subscriptions/s", settings).await
     };
     subscribe("wide").await.failed(422, NO_ROOM);

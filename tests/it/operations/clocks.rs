@@ -1,14 +1,12 @@
 //! A single node whose wall clock is wrong, and starts long after its last run.
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tempfile::TempDir;
 
+use crate::sqs::AccessKey;
 use crate::support::caller::Caller;
 use crate::support::fake_clock::{FakeClock, clock_findings, retention_runs, stamp_error_s};
 use crate::support::webdriver::Browser;
@@ -41,24 +39,6 @@ impl Machine {
         let node = Node::start_as(start, &self.dir.path().join(storage), "127.0.0.1:0").await;
         let caller = Caller::anonymous(&node);
         (node, caller)
-    }
-
-    /// Starts and stops so many nodes, and returns the warnings of their greeting.
-    fn warnings_at_start(&self, offset: &str, nodes: &str) -> Vec<String> {
-        self.clock.set(offset);
-        let mut start = command(self.dir.path());
-        start.envs(self.clock.environment(false));
-        start.args(["start", "--listen", "127.0.0.1:0", "--nodes", nodes]);
-        start.arg("--storage").arg(self.dir.path().join("data"));
-        let mut process = start.stdout(Stdio::piped()).spawn().unwrap();
-        let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        let headline = lines.next();
-        kill_process(Pid::from_child(&process), Signal::TERM).unwrap();
-        let lines = lines.map(Result::unwrap);
-        let warnings = lines.filter(|line| line.starts_with("  Warning")).collect();
-        process.wait().unwrap();
-        assert!(headline.unwrap().unwrap().ends_with(" ready."));
-        warnings
     }
 
     /// Runs the CLI under this clock, and returns what it prints.
@@ -176,21 +156,82 @@ async fn a_late_start_holds_deletion_until_an_operator_resumes_it() {
     assert_eq!(clock_findings(&caller).await, [""; 0]);
 }
 
-#[test]
-fn a_start_on_data_that_was_unused_for_a_while_says_how_to_declare_a_snapshot() {
-    for nodes in ["1", "3"] {
-        let machine = Machine::new();
-        assert_eq!(machine.warnings_at_start("-2h", nodes), [""; 0]);
-        let warnings = machine.warnings_at_start("-1h", nodes);
-        assert!(
-            matches!(&warnings[..], [only] if only.contains("volume snapshot")),
-            "{warnings:?}"
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_long_outage_skips_schema_ids_and_ends_the_sessions_of_members() {
+    const POLL: &str = "/v1/groups/readers/poll";
+    let (machine, mut member, mut seen) = (Machine::new(), None, Vec::new());
+    for (offset, name) in [("-1h", "a"), ("-1h", "b"), ("+0", "c")] {
+        let (mut node, caller) = machine.start(offset, "data", &[]).await;
+        caller.publish("t", name).await.success();
+        let join = json!({"topics": ["t"], "session_timeout": "10m"});
+        let polled = caller
+            .post(POLL, member.clone().unwrap_or(join))
+            .await
+            .json();
+        member = Some(
+            json!({"member": polled["member"], "generation": polled["generation"], "commit": polled["next"]}),
         );
-        if nodes == "1" {
-            assert_eq!(machine.warnings_at_start("-1h", nodes), [""; 0]);
-            std::fs::write(machine.dir.path().join("data/restored"), "").unwrap();
-            assert_eq!(machine.warnings_at_start("+0", nodes), [""; 0]);
+        let schema = json!({"type": "fixed", "name": name, "size": 1}).to_string();
+        let path = format!("/subjects/{name}/versions");
+        let id = caller.post(&path, json!({"schema": schema})).await.json()["id"].take();
+        seen.push((polled["code"].clone(), id.as_u64().unwrap().min(10_000)));
+        assert!(node.terminate().success());
+    }
+    assert_eq!(
+        seen,
+        [
+            (json!(null), 1),
+            (json!(null), 2),
+            (json!("unknown_member"), 10_000)
+        ]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fifo_id_lasts_five_real_minutes_after_the_clock_is_set_back() {
+    let (machine, key, mut copies) = (Machine::new(), AccessKey::default(), Vec::new());
+    for offset in ["+1h", "+0", "+6m"] {
+        let (mut node, caller) = machine.start(offset, "data", &[]).await;
+        let create = json!({"QueueName": "q.fifo", "Attributes": {"FifoQueue": "true"}});
+        key.call(&caller, "CreateQueue", create).await.expect(200);
+        let send = json!({"QueueUrl": "q.fifo", "MessageBody": "m", "MessageGroupId": "g", "MessageDeduplicationId": "m"});
+        key.call(&caller, "SendMessage", send).await.expect(200);
+        copies.push(caller.read("q.fifo").await.values().len());
+        assert!(node.terminate().success());
+    }
+    assert_eq!(copies, [1, 1, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_records_of_a_transaction_leave_the_coordinators_log_after_a_day() {
+    let machine = Machine::new();
+    let has_batches = async |caller: &Caller| {
+        caller
+            .read("__groups")
+            .await
+            .success()
+            .body
+            .contains("appends")
+    };
+    for offset in ["-26h", "-13h", "+0"] {
+        let (mut node, caller) = machine.start(offset, "data", &[]).await;
+        match offset {
+            "-26h" => {
+                caller.topic("t", &[]).await;
+                caller.topic("u", &[]).await;
+                let records = json!({"records": {"t": [{"value": 1}], "u": [{"value": 2}]}});
+                caller.post("/v1/transactions", records).await.success();
+            }
+            "-13h" => assert!(has_batches(&caller).await),
+            _ => {
+                wait_until("a compaction", || async {
+                    caller.post("/v1/cluster/resume-retention", json!({})).await;
+                    !has_batches(&caller).await
+                })
+                .await;
+            }
         }
+        assert!(node.terminate().success());
     }
 }
 

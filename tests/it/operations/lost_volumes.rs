@@ -19,7 +19,7 @@ fn orders() -> TopicName {
 /// The seats `n0` to `n2`, and a secret that outlives their volumes.
 fn unfounded() -> Cluster {
     let dir = tempfile::tempdir().unwrap();
-    pilgrimage::cluster::ClusterSecret::read_or_create(dir.path()).unwrap();
+    pilgrimage_cluster::ClusterSecret::read_or_create(dir.path()).unwrap();
     let seats = loopback_for(dir.path(), &["n0", "n1", "n2"]);
     let mut cluster = Cluster::stopped(dir, seats);
     cluster.joins = false;

@@ -196,3 +196,40 @@ async fn endpoints_that_hang_and_clients_that_do_not_read_leave_memory_for_small
     subscribe("healthy", "small", &healthy).await;
     assert_eq!(healthy.wait("/hook", 1).await[0].text(), "hello");
 }
+
+#[tokio::test]
+async fn many_streams_of_refused_lines_fit_192_mib() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    // With the node's own files, these fit the usual limit of 1,024 descriptors.
+    const SHIPPERS: usize = 900;
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_in(&dir.path().join("data"), &["--memory-limit", "192MiB"]).await;
+    let http = Caller::anonymous(&node);
+    http.topic("logs", &[]).await;
+    http.topic("refused", &[]).await;
+    let before = node.memory("RssAnon:");
+    let body = "GET /index.html 200\n".repeat(1_500);
+    let request = format!(
+        "POST /v1/topics/logs/records?values=true&dead_letter=refused HTTP/1.1\r\nhost: localhost\r\n\
+         content-type: application/x-ndjson\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let (url, mut shippers) = (node.url(), Vec::new());
+    for _ in 0..SHIPPERS {
+        let address = url.trim_start_matches("http://");
+        shippers.push(tokio::net::TcpStream::connect(address).await.unwrap());
+    }
+    let served = join_all(shippers.iter_mut().map(async |shipper| {
+        let mut status = [0; 12];
+        shipper.write_all(request.as_bytes()).await.is_ok()
+            && shipper.read_exact(&mut status).await.is_ok()
+            && status.ends_with(b"200")
+    }));
+    assert!(served.await.contains(&true));
+    // The limit has 64 KiB for each connection, and a 12th of itself is ample for their groups and appends.
+    let grown = node.memory("VmHWM:") - node.memory("RssFile:") - before;
+    let allowed = SHIPPERS as u64 * (64 << 10) + (16 << 20);
+    println!("{} of {} MiB", grown >> 20, allowed >> 20);
+    assert!(grown < allowed, "{} MiB", grown >> 20);
+}

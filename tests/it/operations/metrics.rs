@@ -201,7 +201,7 @@ async fn a_backlog_has_no_series_while_one_of_its_partitions_is_offline() {
     cluster.topic("whole", 1).await;
     api.put("/v1/queues/t", json!({})).await;
     let receiver = Receiver::start(|_| status(200));
-    let subscription = json!({"topics": ["t"], "url": receiver.url});
+    let subscription = json!({"topics": ["t"], "start": "earliest", "url": receiver.url});
     api.put("/v1/subscriptions/s", subscription).await;
     api.call(Method::POST, "/v1/subscriptions/s/pause", Value::Null)
         .await;

@@ -3,8 +3,8 @@
 use std::os::unix::fs::FileExt;
 
 use pilgrimage::client::{Client, Idempotency, ProduceOptions, Publish, Read, Start};
-use pilgrimage::storage::{StdDisk, inspect};
 use pilgrimage::types::{Code, Offset, Partition, TopicName, TopicPatch};
+use pilgrimage_storage::{StdDisk, inspect};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -219,5 +219,19 @@ async fn s6_a_partition_whose_only_disk_is_lost_says_so_until_an_operator_accept
             health.is_ok_and(|health| health.status == "ok")
         })
         .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reassignment_is_not_refused_because_another_came_first() {
+    let node = Node::start().await;
+    let client = node.client();
+    let nodes = [client.node().await.unwrap().id.parse().unwrap()];
+    for name in ["a", "b", "c", "d"] {
+        let topic: TopicName = name.parse().unwrap();
+        client.create_topic(&topic, &one_copy()).await.unwrap();
+        // The first to be applied pins the partition, which changes its epoch.
+        let requests = (0..8).map(|_| client.reassign(&topic, Partition(0), &nodes));
+        futures_util::future::try_join_all(requests).await.unwrap();
     }
 }

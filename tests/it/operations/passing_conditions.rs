@@ -35,7 +35,11 @@ async fn a_member_whose_first_poll_is_abandoned_is_dropped() {
     let node = &node;
     let members = move |count| async move {
         let group = get(node, "/v1/groups/g").await;
-        group["members"].as_array().map(Vec::len) == Some(count)
+        match group["members"].as_array() {
+            Some(members) => members.len() == count,
+            // A group with neither members nor offsets is soon forgotten.
+            None => count == 0 && group["code"] == "group_not_found",
+        }
     };
     let poll = json!({"topics": ["t"], "wait": "60s", "session_timeout": "1h"});
     tokio::select! {

@@ -21,7 +21,7 @@ fn record(value: &str, version: u32, delay: &str) -> Value {
 }
 
 async fn change(caller: &Caller, name: &str, settings: Value) -> Reply {
-    caller.put(&path(name), settings).await
+    caller.put(&super::forced(name), settings).await
 }
 
 async fn one_partition(caller: &Caller, topic: &str) {
@@ -148,7 +148,10 @@ async fn a_cancellation_outlasts_the_removal_of_its_topic_but_not_its_deletion()
     let (storage, receiver) = (dir.path().join("data"), Receiver::start(|_| status(200)));
     let mut node = Node::start_in(&storage, &[]).await;
     let caller = Caller::anonymous(&node);
-    let (names, both) = (["plain", "latest"], json!({"topics": ["a", "b"]}));
+    let (names, both) = (
+        ["plain", "latest"],
+        json!({"topics": ["a", "b"], "start": "earliest"}),
+    );
     for topic in ["a", "b"] {
         one_partition(&caller, topic).await;
         let records = [record("cancelled", 1, "1h"), record("kept", 1, "1h")];

@@ -42,9 +42,12 @@ async fn event_types_and_the_filter_change_independently_and_for_later_records()
             false,
         ),
     ] {
-        let reply = api.put(&hook, change).await.success();
-        let warning = reply.header("pilgrimage-warning");
-        assert_eq!(warning.contains("key ada"), drops_key, "{warning}");
+        let mut reply = api.put(&hook, change.clone()).await;
+        if drops_key {
+            reply.failed(409, "key ada");
+            reply = api.put(&super::forced("t"), change).await;
+        }
+        reply.success();
         api.append("t", events(round)).await;
     }
     let misplaced = api.put(&format!("{hook}?event_types=a"), json!({})).await;

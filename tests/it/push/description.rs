@@ -11,7 +11,7 @@ async fn an_edited_description_changes_settings_and_keeps_the_secrets() {
     let (node, receiver) = (Node::start().await, Receiver::start(|_| status(422)));
     let (api, hook) = (Caller::anonymous(&node), "/v1/subscriptions/hook");
     let settings = json!({
-        "topics": ["jobs"], "url": format!("{}/hook?token=t", receiver.url), "headers": {"x-key": "k"},
+        "topics": ["jobs"], "start": "earliest", "url": format!("{}/hook?token=t", receiver.url), "headers": {"x-key": "k"},
         "filter": {"text": "job"}, "give_up_after": "30d", "max_deliveries": 1,
     });
     let created = api.put(hook, settings).await.expect(201).json();
@@ -40,7 +40,9 @@ async fn an_edited_description_changes_settings_and_keeps_the_secrets() {
         (Some("token=t"), "k")
     );
 
-    let copy = api.put("/v1/subscriptions/copy", described.clone()).await;
+    let mut copy = described.clone();
+    copy["start"] = json!("latest");
+    let copy = api.put("/v1/subscriptions/copy", copy).await;
     assert_eq!(copy.expect(201).json()["timeout_ms"], 5000);
     for (field, value) in [
         ("redacted", json!(true)),

@@ -148,7 +148,7 @@ async fn a_paused_subscription_cancels_by_offset_and_one_without_its_filter_gets
     has_pending(&caller, "s", 0).await;
 
     caller
-        .put(&path("s"), json!({"filter": {}}))
+        .put(&super::forced("s"), json!({"filter": {}}))
         .await
         .success();
     caller.append("t", [record("b", "second", "0s")]).await;

@@ -4,6 +4,7 @@ pub(crate) mod access;
 mod changes;
 mod cluster;
 mod customers;
+mod defaults;
 mod delivery;
 mod description;
 mod failures;
@@ -31,13 +32,18 @@ fn path(name: &str) -> String {
     format!("/v1/subscriptions/{name}")
 }
 
+/// The route of a change that may drop conditions and topics.
+fn forced(name: &str) -> String {
+    format!("{}?force=true", path(name))
+}
+
 impl Caller {
-    /// Requests a subscription to the receiver's path `/NAME`, of the topic `NAME` unless `settings` say otherwise.
+    /// Requests a subscription to the receiver's path `/NAME`, of all of the topic `NAME` unless `settings` say otherwise.
     async fn subscribe(&self, name: &str, receiver: &Receiver, settings: Value) -> Reply {
-        let mut body = json!({"topics": [name], "url": format!("{}/{name}", receiver.url)});
+        let mut body = json!({"topics": [name], "start": "earliest", "url": format!("{}/{name}", receiver.url)});
         let settings = settings.as_object().unwrap().clone();
         body.as_object_mut().unwrap().extend(settings);
-        self.put(&path(name), body).await
+        self.put(&forced(name), body).await
     }
 
     /// Posts to `/v1/subscriptions/NAME/ACTION`.

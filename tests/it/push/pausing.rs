@@ -10,10 +10,10 @@ use crate::support::caller::Caller;
 use crate::support::receiver::{Receiver, status};
 use crate::support::server::{NODE_ID, start_node};
 use crate::support::shell;
-use crate::support::{Node, wait_for, wait_until};
+use crate::support::{ANY_PORT, Node, command, wait_until};
 
 #[tokio::test]
-async fn a_paused_subscription_keeps_its_records_and_health_says_how_long() {
+async fn a_paused_subscription_keeps_its_records_beyond_retention() {
     let code = Arc::new(AtomicU16::new(410));
     let current = code.clone();
     let receiver = Receiver::start(move |_| status(current.load(Ordering::Relaxed)));
@@ -39,11 +39,6 @@ async fn a_paused_subscription_keeps_its_records_and_health_says_how_long() {
             == 410
     })
     .await;
-    let left = wait_for("a sample of the pause", || async {
-        api.get("/v1/consumer-health").await.json()["consumers"][0]["problems"][0]["kept_for_ms"]
-            .as_u64()
-    });
-    assert_eq!(left.await.div_ceil(24 * 3_600_000), 7);
 
     let refused = receiver.at("/t").len();
     code.store(204, Ordering::Relaxed);
@@ -108,4 +103,29 @@ async fn deleting_an_api_key_names_what_stops_and_another_key_takes_it_over() {
         String::from_utf8_lossy(&output.stderr).contains(stopped),
         "{output:?}"
     );
+}
+
+#[tokio::test]
+async fn a_paused_subscription_keeps_nothing_before_the_first_record_that_its_filter_admits() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut start = command(dir.path());
+    start.arg("start");
+    start.env("TEST_TUNING", "interval_ms=100,paused_skip_ms=100");
+    let node = Node::start_as(start, &dir.path().join("data"), ANY_PORT).await;
+    let (api, receiver) = (Caller::anonymous(&node), Receiver::start(|_| status(503)));
+    // Each record has a segment, and is too old at once.
+    api.create("t", json!({"retention_ms": 1, "segment_bytes": 4096}))
+        .await;
+    let filter = json!({"filter": {"key": "acme"}});
+    api.subscribe("t", &receiver, filter).await.success();
+    api.act_on("t", "pause").await.success();
+    for key in ["other", "other", "acme"] {
+        let record = json!({"key": key, "value": "x".repeat(10_000)});
+        api.append("t", [record]).await;
+    }
+    wait_until("the removal of the excluded records", || async {
+        let page = api.read("t").await;
+        page.is_success() && page.each("records", "key") == ["acme"]
+    })
+    .await;
 }

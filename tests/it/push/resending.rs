@@ -79,7 +79,7 @@ async fn a_replay_sends_what_came_since_its_time_and_leaves_the_rest_as_it_is() 
     let requests = receiver.at("/t");
     assert_eq!(bodies(&requests), ["old", "new", "new", "old"]);
     let ids = BTreeSet::from_iter(requests.iter().map(|it| it.header("webhook-id")));
-    assert_eq!(ids.len(), 4);
+    assert_eq!(ids.len(), 2);
 
     let ignored = caller.put(&path("t"), json!({"start": "-1h"})).await;
     assert!(ignored.header("pilgrimage-warning").contains("replay"));
@@ -106,7 +106,7 @@ async fn an_event_keeps_its_id_and_is_replayed_once_and_its_delivery_settles_its
             .len()
     };
     caller.topic("t", &[]).await;
-    let settings = json!({"stable_ids": true, "key_ordered": true, "max_deliveries": 1});
+    let settings = json!({"key_ordered": true, "max_deliveries": 1});
     caller.subscribe("t", &receiver, settings).await.success();
     let events = ["created", "paid"];
     caller
@@ -245,7 +245,10 @@ async fn records_that_are_sent_again_meet_the_present_filter() {
     caller.append("t", records).await;
     receiver.wait("/t", 1).await;
     caller.subscription_with("t", "/backlog", json!(1)).await;
-    caller.put(&path("t"), only("type:sent")).await.success();
+    caller
+        .put(&super::forced("t"), only("type:sent"))
+        .await
+        .success();
 
     // The new filter would drop the record that waits.
     let refused = replay(&caller, "t", "earliest").await;
@@ -270,7 +273,10 @@ async fn records_that_an_earlier_filter_excluded_during_a_pause_do_not_hold_up_a
     created.success();
     caller.act_on("t", "pause").await.success();
     caller.append("t", [record("missed", "sent", "0s")]).await;
-    caller.put(&path("t"), only("type:sent")).await.success();
+    caller
+        .put(&super::forced("t"), only("type:sent"))
+        .await
+        .success();
     caller.act_on("t", "resume").await.success();
     caller.drained("t").await;
 

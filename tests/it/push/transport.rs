@@ -17,7 +17,7 @@ const OK: &[u8] = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nok
 async fn listen(caller: &Caller, name: &str) -> TcpListener {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let settings = json!({"topics": ["t"], "url": url, "concurrency": 1, "timeout": "10m", "max_deliveries": 1});
+    let settings = json!({"topics": ["t"], "start": "earliest", "url": url, "concurrency": 1, "timeout": "10m", "max_deliveries": 1});
     caller.put(&path(name), settings).await.expect(201);
     listener
 }

@@ -12,17 +12,10 @@ use crate::support::receiver::{Receiver, status};
 use crate::support::{Node, wait_until};
 
 #[tokio::test]
-async fn a_request_warns_of_history_and_of_excluded_records_that_cancel() {
+async fn a_request_warns_of_excluded_records_that_cancel() {
     let (node, receiver) = (Node::start().await, Receiver::start(|_| status(200)));
     let caller = Caller::anonymous(&node);
-    caller.append("old", numbered(0..3)).await;
-    let history = "history of its new topics, up to 3 records";
     for (name, settings, expected) in [
-        ("a", json!({"topics": ["old"]}), Some(history)),
-        ("a", json!({"topics": ["old"], "batch": 2}), None),
-        ("b", json!({"topics": ["old"], "start": "earliest"}), None),
-        ("c", json!({}), None),
-        ("c", json!({"topics": ["c", "old"]}), Some(history)),
         (
             "d",
             json!({"latest_per_key": true, "filter": {"key": "k"}}),
@@ -30,7 +23,7 @@ async fn a_request_warns_of_history_and_of_excluded_records_that_cancel() {
         ),
         (
             "d",
-            json!({"filter": {"text": "due"}}),
+            json!({"filter": {"key": "k", "text": "due"}}),
             Some("still cancels"),
         ),
     ] {

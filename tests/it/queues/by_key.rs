@@ -144,7 +144,8 @@ async fn a_subscription_finds_every_message_of_a_key_page_by_page() {
     let (node, receiver) = (Node::start().await, Receiver::start(|_| status(422)));
     let (api, hook) = (Caller::anonymous(&node), "/v1/subscriptions/hook");
     api.topic("jobs", &[]).await;
-    let settings = json!({"topics": ["jobs"], "url": receiver.url, "max_deliveries": 1});
+    let settings =
+        json!({"topics": ["jobs"], "start": "earliest", "url": receiver.url, "max_deliveries": 1});
     api.put(hook, settings).await.expect(201);
     for delay in ["1h", "1h", "0s"] {
         write(&api, "k", 3, delay).await;

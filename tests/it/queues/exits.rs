@@ -134,7 +134,7 @@ fn changes() -> [(&'static str, &'static str, Value); 6] {
         ("no-letters", "PUT /v1/queues/Q", json!({"dead_letter": ""})),
         (
             "other-topic",
-            "PUT /v1/queues/Q",
+            "PUT /v1/queues/Q?force=true",
             json!({"topics": ["other"]}),
         ),
         (
@@ -276,7 +276,7 @@ async fn every_exit_is_counted_and_the_counts_survive_a_kill() {
         .success();
     plain.write(json!([{"value": "unseen"}])).await;
     plain
-        .call("PUT /v1/queues/Q", json!({"topics": ["other"]}))
+        .call("PUT /v1/queues/Q?force=true", json!({"topics": ["other"]}))
         .await
         .success();
 
@@ -290,7 +290,7 @@ async fn every_exit_is_counted_and_the_counts_survive_a_kill() {
         .put("/v1/topics/compacted", json!({"cleanup": "compact"}))
         .await
         .success();
-    let compacted = Queue::new(&node, "compacted", json!({}), 3).await;
+    let compacted = Queue::new(&node, "compacted", json!({"keep_unfinished": false}), 3).await;
     compacted.write(json!([{"key": "1", "value": 3}])).await;
     compacted.send("POST /v1/topics/Q/compact").await;
     compacted.acquire(9).await;

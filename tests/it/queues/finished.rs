@@ -128,7 +128,9 @@ async fn a_topic_that_returns_after_a_kill_continues_until_a_reset() {
     let mut node = Node::start_in(&dir.path().join("data"), &[]).await;
     let jobs = mixed(&Api::of(&node)).await;
     let other = json!({"topics": ["other"]});
-    Api::of(&node).put(QUEUE, other).await;
+    Api::of(&node)
+        .put(&format!("{QUEUE}?force=true"), other)
+        .await;
     node.kill();
     let node = Node::start_in(&dir.path().join("data"), &[]).await;
     let api = &Api::of(&node);

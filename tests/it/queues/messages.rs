@@ -226,8 +226,7 @@ async fn a_subscription_has_the_same_operations() {
     api.topic("jobs", &[]).await;
     api.topic("hook.push-dead-letters", &[]).await;
     let url = format!("{}/hook", receiver.url);
-    let settings =
-        json!({"topics": ["jobs"], "url": url, "key_ordered": true, "max_deliveries": 1});
+    let settings = json!({"topics": ["jobs"], "start": "earliest", "url": url, "key_ordered": true, "max_deliveries": 1});
     api.put(HOOK, settings).await.expect(201);
 
     write(&api, "later", "1h").await;
@@ -251,7 +250,8 @@ async fn a_subscription_has_the_same_operations() {
     let redriven = on_letters(&api, HOOK, "redrive", &[0, 1]).await;
     assert_eq!(redriven.json(), json!({"redriven": 1}));
     assert_eq!(letters(&api, HOOK).await, [""; 0]);
-    assert_eq!(api.read("jobs").await.values()[4..], ["hangs", "b"]);
+    let stored = api.get("/v1/topics/jobs/records?redriven=true").await;
+    assert_eq!(stored.values()[4..], ["hangs", "b"]);
 }
 
 #[tokio::test]
@@ -264,7 +264,7 @@ async fn changes_need_alter_or_ownership_and_the_rights_on_the_topics() {
         admin.user("ada", &["consumer"]).await,
         admin.user("bob", &["consumer"]).await,
     );
-    let settings = json!({"topics": ["jobs"], "url": receiver.url});
+    let settings = json!({"topics": ["jobs"], "start": "earliest", "url": receiver.url});
     ada.put(HOOK, settings).await.expect(201);
     let eve = admin.user("eve", &[]).await;
     admin.acl("eve allow read,alter group *").await;

@@ -8,10 +8,10 @@ use pilgrimage::types::Timestamp;
 use reqwest::Method;
 use serde_json::json;
 
+use crate::support::Node;
 use crate::support::api::list;
 use crate::support::caller::{Caller, Reply};
 use crate::support::cluster::{Cluster, NODES};
-use crate::support::{ANY_PORT, Node, command};
 
 /// Each key has one batch, so every job of a round is in another batch.
 const KEYS: u64 = 40;
@@ -64,22 +64,13 @@ async fn acquire(api: &Caller, count: u64, at_once: u64) -> Vec<u64> {
 }
 
 async fn assert_reads_little(api: &Caller, leader: &Node) {
-    let bytes_read = || {
-        let counters = std::fs::read_to_string(format!("/proc/{}/io", leader.pid())).unwrap();
-        counters
-            .split_whitespace()
-            .nth(1)
-            .unwrap()
-            .parse::<u64>()
-            .unwrap()
-    };
     for at_once in [KEYS, 1] {
         // The best of three, because background work may read the log too.
         let mut least = u64::MAX;
         for _ in 0..3 {
-            let before = bytes_read();
+            let before = leader.bytes_read();
             acquire(api, KEYS, at_once).await;
-            least = least.min((bytes_read() - before) / KEYS);
+            least = least.min((leader.bytes_read() - before) / KEYS);
         }
         assert!(
             least < 5000,
@@ -121,11 +112,7 @@ async fn a_job_is_read_without_its_batch_from_another_node() {
 
 #[tokio::test]
 async fn split_batches_serve_nothing_that_a_trim_or_compaction_has_removed() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut start = command(dir.path());
-    // The cache of recent reads may serve a compacted record for a second.
-    start.arg("start").env("TEST_TUNING", "read_cache_ms=0");
-    let node = Node::start_as(start, &dir.path().join("data"), ANY_PORT).await;
+    let node = Node::start().await;
     let api = Caller::anonymous(&node);
     api.create("jobs", json!({})).await;
     begin(&api, Codec::None).await;
@@ -141,7 +128,7 @@ async fn split_batches_serve_nothing_that_a_trim_or_compaction_has_removed() {
     Reply::to(patch.json(&json!({"cleanup": "compact"})))
         .await
         .success();
-    api.post(&format!("{TOPIC}/compact"), json!({}))
+    api.post(&format!("{TOPIC}/compact?force=true"), json!({}))
         .await
         .success();
     let mut offsets = acquire(&api, KEYS, KEYS).await;

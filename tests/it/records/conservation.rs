@@ -19,12 +19,12 @@ fn run_complete(seeds: &[&str]) {
 
 #[test]
 fn random_operations_on_one_node_reach_every_rare_path_and_lose_nothing() {
-    run_complete(&["161", "237", "349", "415"]);
+    run_complete(&["161", "237", "349", "415", "22"]);
 }
 
 #[test]
 fn random_operations_on_three_nodes_lose_nothing() {
-    run_complete(&["604", "1868"]);
+    run_complete(&["604", "1868", "12"]);
 }
 
 #[test]

@@ -2,12 +2,16 @@
 
 mod compression;
 mod conservation;
+mod exact_values;
 mod faces;
+mod forgotten_producers;
 mod idempotence;
+mod key_history;
 pub mod long_bodies;
 mod long_lists;
 mod many_readers;
 mod new_partitions;
+mod partial_reads;
 mod problems;
 mod query_options;
 mod real_input;

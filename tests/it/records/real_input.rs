@@ -127,7 +127,10 @@ async fn a_real_file_comes_back_byte_for_byte_through_produce_and_consume() {
         pilgrimage(&node, &["topic", "create", "lines", "--partitions", "1"]),
         b"",
     );
-    run(pilgrimage(&node, &["produce", "lines", "--quiet"]), &text);
+    run(
+        pilgrimage(&node, &["produce", "lines", "--format=raw", "--quiet"]),
+        &text,
+    );
     let read = run(
         pilgrimage(&node, &["consume", "--topic", "lines", "--format", "raw"]),
         b"",
@@ -145,7 +148,14 @@ async fn a_real_file_comes_back_byte_for_byte_through_produce_and_consume() {
     run(
         pilgrimage(
             &node,
-            &["produce", "packed", "--quiet", "--compress", "--file", file],
+            &[
+                "produce",
+                "packed",
+                "--format=raw",
+                "--compress",
+                "--file",
+                file,
+            ],
         ),
         b"",
     );

@@ -120,7 +120,7 @@ async fn the_context_reaches_workers_dead_letters_and_push_endpoints() {
     .await;
     for (name, batch) in [("single", 1), ("batch", 10)] {
         let url = format!("{}/{name}", receiver.url);
-        let settings = json!({"topics": ["t"], "url": url, "batch": batch});
+        let settings = json!({"topics": ["t"], "start": "earliest", "url": url, "batch": batch});
         api.put(&format!("/v1/subscriptions/{name}"), settings)
             .await
             .success();

@@ -55,7 +55,7 @@ async fn records(node: &Node, options: &str) -> Value {
     .await
 }
 
-async fn await_partition(node: &Node, field: &str, expected: Value) {
+pub(super) async fn await_partition(node: &Node, field: &str, expected: Value) {
     wait_until(&format!("{field} to be {expected}"), || async {
         let mut found = get(node, "/v1/topics/t/partitions").await["partitions"][0][field].take();
         if let Some(names) = found.as_array_mut() {
@@ -66,7 +66,7 @@ async fn await_partition(node: &Node, field: &str, expected: Value) {
     .await;
 }
 
-async fn join(dir: &Path, id: &str, first: &Node) -> Node {
+pub(super) async fn join(dir: &Path, id: &str, first: &Node) -> Node {
     let secret = dir.join("first/cluster.key").display().to_string();
     let joining = ["--join", first.peers(), "--cluster-secret-file", &secret];
     Node::start_in(&dir.join(id), &[&["--id", id], &joining[..]].concat()).await
@@ -92,7 +92,7 @@ pub(super) async fn cluster(dir: &Path, min_insync: u32) -> [Node; 3] {
     [first, a, b]
 }
 
-async fn elect(node: &Node, body: Value) {
+pub(super) async fn elect(node: &Node, body: Value) {
     let path = format!("{PARTITION}/leader");
     wait_until("an election", || async {
         call(node, Method::PUT, &path, body.clone()).await.0 < 300

@@ -3,4 +3,5 @@
 mod admission;
 pub mod auth;
 pub mod encryption;
+mod forwarded;
 mod tls;

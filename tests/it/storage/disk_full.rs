@@ -146,14 +146,15 @@ async fn compaction_on_a_nearly_full_disk_frees_space_or_is_refused() {
         assert_eq!(write("overwritten", 0).await, 200);
     }
     let inside = format!("/proc/{}/root{}", node.pid(), node.storage().display());
-    let mut hog = std::fs::File::create(std::path::Path::new(&inside).join("hog")).unwrap();
-    while hog.write_all(&[1; 4096]).is_ok() {}
-    hog.set_len(hog.metadata().unwrap().len() - (3 << 20))
-        .unwrap();
-    wait_until("writes to be refused", || async {
-        write("overwritten", 0).await == 507
+    let disk = rustix::fs::statvfs(&inside).unwrap();
+    let free = (disk.f_bavail * disk.f_frsize) as usize;
+    std::fs::write(format!("{inside}/hog"), vec![1; free - (3 << 20)]).unwrap();
+    // Until the node has measured its disk, a write would take the space that is left.
+    wait_until("the node to notice", || async {
+        caller.get("/readyz").await.status == 503
     })
     .await;
+    assert_eq!(write("overwritten", 0).await, 507);
 
     let compact = async |topic: &str| {
         let path = format!("/v1/topics/{topic}");

@@ -122,6 +122,11 @@ impl Api {
     /// A partition's records from the position `from` to its end, and the position after them.
     pub async fn read_from(&self, topic: &str, partition: u64, from: &str) -> (Vec<Value>, String) {
         let route = format!("/v1/topics/{topic}/partitions/{partition}/records?limit=1000");
+        self.read_pages(&route, from).await
+    }
+
+    /// As [`read_from`](Self::read_from), for a route with any query.
+    pub async fn read_pages(&self, route: &str, from: &str) -> (Vec<Value>, String) {
         let (mut all, mut from) = (Vec::new(), from.to_owned());
         loop {
             let page = self.get(&format!("{route}&from={from}")).await;

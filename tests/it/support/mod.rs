@@ -16,6 +16,8 @@ pub mod released;
 mod rng;
 pub mod server;
 pub mod shell;
+pub mod snapshot;
+pub mod sqs;
 pub mod tls_site;
 pub mod webdriver;
 
@@ -181,6 +183,12 @@ impl Node {
         &self.storage
     }
 
+    /// What the process has read so far, from files and otherwise.
+    pub fn bytes_read(&self) -> u64 {
+        let counters = std::fs::read_to_string(format!("/proc/{}/io", self.pid())).unwrap();
+        counters.split_whitespace().nth(1).unwrap().parse().unwrap()
+    }
+
     pub fn pid(&self) -> u32 {
         self.process.id()
     }
@@ -251,7 +259,7 @@ pub fn command(dir: &Path) -> Command {
 }
 
 /// Gives `command`, which runs the binary in the end, the environment of a test.
-fn isolated(mut command: Command, dir: &Path) -> Command {
+pub fn isolated(mut command: Command, dir: &Path) -> Command {
     // The settings of the tests would be reported as unknown, and those of the developer would apply.
     for (name, _) in std::env::vars_os() {
         if name.as_encoded_bytes().starts_with(b"PILGRIMAGE_") {

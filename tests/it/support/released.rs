@@ -108,7 +108,8 @@ pub async fn assert_topics(api: &Api, expected: &Value) {
 pub async fn assert_partitions(api: &Api, expected: &Value) {
     for (topic, partitions) in expected["records"].as_object().unwrap() {
         for (partition, stored) in list(partitions).iter().enumerate() {
-            let found = api.records(topic, partition).await;
+            let route = format!("/v1/topics/{topic}/partitions/{partition}/records?redriven=true");
+            let (found, _) = api.read_pages(&route, "earliest").await;
             assert_records(&found, list(stored), &format!("{topic}/{partition}"));
         }
     }

@@ -27,7 +27,6 @@ impl Shell {
     }
 
     /// As [`Self::run`], for a line whose words contain no spaces.
-    #[allow(dead_code, reason = "only the smoke tests use it")]
     pub fn line(&self, line: &str) -> Ran {
         self.run(&Vec::from_iter(line.split(' ')))
     }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 use pilgrimage::client::{Acks, ClientOptions};
-use pilgrimage::types::{TopicName, limits};
+use pilgrimage::types::TopicName;
+use pilgrimage_core::types::limits;
 
 use super::load::{Load, Until, Wire};
 use crate::failure::Failure;
@@ -103,7 +104,7 @@ pub(super) const MESSAGE_RATE_DEFAULT: f64 = 200.0;
 
 impl Common {
     pub(super) fn load(&self) -> Result<Load, Failure> {
-        let run = uuid::Uuid::new_v4().simple().to_string();
+        let run = format!("{:032x}", rand::random::<u128>());
         let topics = (0..self.topics)
             .map(|i| format!("bench-{}-{i}", &run[..12]).parse::<TopicName>())
             .collect::<Result<_, _>>()?;

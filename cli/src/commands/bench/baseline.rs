@@ -184,6 +184,7 @@ pub(crate) async fn sink(load: &Load) -> Result<BareServer, Failure> {
             positions: vec![at],
             durability,
             done: true,
+            dead_lettered: None,
         }),
         Wire::Publish => serde_json::to_vec(&v1::Published {
             position: Some(at),

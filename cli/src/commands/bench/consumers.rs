@@ -179,7 +179,7 @@ pub(super) async fn run(args: &ConsumersArgs, target: &Target) -> Result<Vec<Fig
     };
     let run = Run {
         client: endpoint.uncompressed_client(Default::default())?,
-        name: format!("bench-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]),
+        name: format!("bench-{}", hex::encode(rand::random::<[u8; 6]>())),
         duration: args.duration,
     };
     let mut figures = Vec::new();
@@ -314,7 +314,7 @@ impl Run {
         binary: bool,
         pause: Duration,
     ) -> Result<f64, Failure> {
-        let group = self.group(&format!("read-{}", uuid::Uuid::new_v4().simple()))?;
+        let group = self.group(&format!("read-{:032x}", rand::random::<u128>()))?;
         // Not measured: until each has its partition. Who has one goes on polling until all have:
         // what it has is not settled before.
         let settled: Vec<AtomicBool> = (0..readers).map(|_| AtomicBool::new(false)).collect();

@@ -9,7 +9,8 @@ use futures_util::{StreamExt, stream};
 use pilgrimage::client::{
     Client, ClientOptions, Idempotency, ProduceOptions, Publish, ReadBatches,
 };
-use pilgrimage::types::{Offset, Partition, TopicName, limits};
+use pilgrimage::types::{Offset, Partition, TopicName};
+use pilgrimage_core::types::limits;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 

@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use pilgrimage::cluster::{ClusterSecret, GOSSIP_INTERVAL, Gossip, GossipOptions};
-use pilgrimage::tasks::Tasks;
 use pilgrimage::types::NodeId;
+use pilgrimage_cluster::{ClusterSecret, GOSSIP_INTERVAL, Gossip, GossipOptions};
+use pilgrimage_core::tasks::Tasks;
 use serde::Serialize;
 
 use super::idle::loopback;

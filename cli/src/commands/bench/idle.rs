@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use pilgrimage::client::Client;
-use pilgrimage::types::limits;
+use pilgrimage_core::types::limits;
 use serde::Serialize;
 
 use super::place;

@@ -41,8 +41,7 @@ pub(super) fn in_file(file: &str, text: &str) -> Vec<Blank> {
 /// Other comments are a licence or an object that was commented out, and joining complete files leaves spare separators.
 fn empty_documents(text: &str) -> Vec<usize> {
     let mut documents = vec![(1, Vec::new())];
-    for (index, line) in text.lines().enumerate() {
-        let mut line = line.trim_start_matches('\u{feff}');
+    for (index, mut line) in text.lines().enumerate() {
         if let Some(rest) = line.strip_prefix("---")
             && (rest.is_empty() || rest.starts_with([' ', '\t']))
         {
@@ -78,7 +77,7 @@ fn bare_sections(file: &str, text: &str) -> Vec<Blank> {
             Kind::ALL.into_iter().find(|it| it.section() == *name),
             &node.shape,
         ) {
-            (Some(kind), Shape::Null) => bare.push((kind, node.line)),
+            (Some(kind), Shape::Blank | Shape::Null) => bare.push((kind, node.line)),
             (kind, _) => is_stated |= kind.is_some(),
         }
     }

@@ -62,11 +62,8 @@ async fn names(client: &Client, kind: Kind) -> Result<Vec<String>, Failure> {
             let all = client.subscriptions().await?.subscriptions;
             all.into_iter().map(|it| it.name).collect()
         }
-        // An older node lacks the route, and its cluster has no sources.
         Kind::Source => {
-            let all = if_present(client.sources().await)?
-                .into_iter()
-                .flat_map(|it| it.sources);
+            let all = client.sources().await?.sources.into_iter();
             all.map(|it| it.name).collect()
         }
         Kind::Schedule => {
@@ -153,7 +150,11 @@ async fn description(client: &Client, (kind, name): &Id) -> Result<Option<Value>
         Kind::Topic => topic(client, &name.parse()?).await,
         Kind::User => described(client.user(name).await),
         Kind::Acl => Ok(None),
-        Kind::Queue => described(client.queue_details(&name.parse()?).await),
+        // A queue that only holds submitted jobs is yet to be created.
+        Kind::Queue => {
+            Ok(described(client.queue(&name.parse()?).await)?
+                .filter(|it| it["provisional"] != true))
+        }
         Kind::Subscription => described(client.subscription(&name.parse()?).await),
         Kind::Source => described(client.source(&name.parse()?).await),
         Kind::Schedule => {
@@ -172,7 +173,7 @@ async fn description(client: &Client, (kind, name): &Id) -> Result<Option<Value>
 }
 
 async fn topic(client: &Client, name: &TopicName) -> Result<Option<Value>, Failure> {
-    let Some(mut description) = described(client.topic_details(name).await)? else {
+    let Some(mut description) = described(client.topic(name).await)? else {
         return Ok(None);
     };
     let schema = to_value(client.topic_schema(name).await?)?;
@@ -257,14 +258,15 @@ pub(super) async fn send(client: &Client, step: &Step) -> Result<Option<Secret>,
         return Ok(None);
     }
     let (name, body) = (&step.name, Value::from(step.body.clone()));
+    let forced = step.forced.as_deref().map(|it| client.with_preview(it));
     match step.kind {
         Kind::Schema => send_subject(client, step).await?,
         Kind::Topic => {
             let (name, patch) = (name.parse()?, topic_patch(&step.body));
             if step.create {
-                client.create_topic_with(&name, &typed(&patch)?).await?;
+                client.create_topic(&name, &typed(&patch)?).await?;
             } else if patch != json!({}) {
-                client.alter_topic_with(&name, &typed(&patch)?).await?;
+                client.alter_topic(&name, &typed(&patch)?).await?;
             }
             if let Some(schema) = body.get("schema") {
                 client.set_topic_schema(&name, &typed(schema)?).await?;
@@ -282,16 +284,21 @@ pub(super) async fn send(client: &Client, step: &Step) -> Result<Option<Secret>,
             }
         }
         Kind::Queue => {
-            client
-                .put_queue_config(&name.parse()?, &typed(&body)?)
-                .await?;
+            let (name, patch) = (name.parse()?, typed(&body)?);
+            match forced {
+                Some(client) => client.force_put_queue(&name, &patch).await?,
+                None => client.put_queue(&name, &patch).await?,
+            };
         }
         Kind::Subscription => {
             let (name, patch) = (name.parse()?, typed(&body)?);
             if step.create {
                 return Ok(client.create_subscription(&name, &patch).await?.secret);
             }
-            let stored = client.put_subscription(&name, &patch).await?;
+            let stored = match forced {
+                Some(client) => client.force_put_subscription(&name, &patch).await?,
+                None => client.put_subscription(&name, &patch).await?,
+            };
             if step.resumes.is_some() && stored.paused_reason == step.resumes {
                 client.resume_subscription(&name).await?;
             }

@@ -1,15 +1,13 @@
 //! Has the cluster check a plan before its first step, and compare the values that it does not show.
 
-mod released;
-
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use pilgrimage::api::v1::{
-    DryRun, DryRunAction, DryRunRefusal, DryRunResult, DryRunStep, RefusalCause,
+    DryRun, DryRunAction, DryRunRefusal, DryRunResult, DryRunStep, Loss, RefusalCause,
 };
 use pilgrimage::client::{Client, ClientError};
-use pilgrimage::types::limits;
+use pilgrimage_core::types::limits;
 use serde_json::value::to_raw_value;
 use serde_json::{Value, json};
 
@@ -59,8 +57,7 @@ impl Refusals {
     }
 }
 
-/// Whether a refusal is a mistake in the file, and does not depend on the cluster. Exit codes follow from it, so it
-/// draws the line where version 0.5.0 does.
+/// Whether a refusal is a mistake in the file, and does not depend on the cluster. Exit codes follow from it.
 pub(super) fn is_mistake(step: &Step, refused: &DryRunRefusal) -> bool {
     if step.delete || RefusalCause::usual_for(refused.code) != RefusalCause::Request {
         return false;
@@ -81,10 +78,20 @@ pub(super) fn is_mistake(step: &Step, refused: &DryRunRefusal) -> bool {
         }
         Kind::User => step.name != FIRST_USER,
         Kind::Queue | Kind::Subscription | Kind::Schedule | Kind::Source => {
-            let cause = refused.cause.unwrap_or_else(|| released::cause(refused));
-            cause == RefusalCause::Request && refused.field.as_deref() != Some("url")
+            match refused.field.as_deref() {
+                Some("url") => false,
+                Some("start") => true,
+                _ => refused.cause != Some(RefusalCause::Cluster),
+            }
         }
     }
+}
+
+/// Whether `--allow-loss` overcomes a refusal. It never forces a topic: it is needed for any growth, so it does not say
+/// that a backlog may be reordered.
+fn may_force(step: &Step, refused: &DryRunRefusal) -> bool {
+    let is_marked = step.changes.iter().any(|it| it.loss.is_some());
+    refused.needs_force && is_marked && step.kind != Kind::Topic
 }
 
 enum Response {
@@ -96,7 +103,6 @@ enum Response {
 
 const TOO_LARGE: &str = "the request is too large for a dry run";
 
-/// Each request stands alone, because a load balancer may pass it to a node of either version.
 async fn send(client: &Client, request: DryRun) -> Result<Response, Failure> {
     if limits::ADMIN_BODY_BYTES < serde_json::to_vec(&request)?.len() {
         return Ok(Response::Untried(TOO_LARGE));
@@ -107,9 +113,9 @@ async fn send(client: &Client, request: DryRun) -> Result<Response, Failure> {
             Ok(Response::Denied(problem.detail))
         }
         Err(error) => match error.status() {
-            Some(403..=405) => Ok(Response::Untried(
-                "the node is too old for a dry run, or a proxy blocks it",
-            )),
+            Some(403..=405) if error.code().is_none() => {
+                Ok(Response::Untried("a proxy blocks dry runs"))
+            }
             Some(413) => Ok(Response::Untried(TOO_LARGE)),
             _ => Err(error.into()),
         },
@@ -200,7 +206,7 @@ pub(super) async fn check(
             _ if !earlier.is_disjoint(&refused) => {}
             Response::Tried(DryRunResult {
                 refusal: Some(it), ..
-            }) => {
+            }) if !may_force(step, &it) => {
                 refusals.has_mistake |= is_mistake(step, &it);
                 let path = it.field.unwrap_or_default();
                 let field = path.split('/').next().unwrap_or_default();
@@ -208,7 +214,15 @@ pub(super) async fn check(
                 refusals.add(named, exit_of(it.code));
                 refused.insert(position);
             }
-            Response::Tried(result) => step.creates_topics = result.creates_topics,
+            Response::Tried(mut result) => {
+                // The plan has marked the other losses, and it names a user's keys.
+                let is_news = |it: &Loss| it.unit.is_some() && it.count != Some(0);
+                result
+                    .losses
+                    .retain(|it| is_news(it) && !step.kind.is_access());
+                (step.counted, step.creates_topics) = (result.losses, result.creates_topics);
+                step.forced = result.refusal.and(result.preview);
+            }
             Response::Denied(why) => {
                 refusals.add(mistake(definitions, &step.id(), "", &why), Exit::Refused);
                 refused.insert(position);

@@ -128,10 +128,15 @@ fn value(node: &Node, schema: &Value, name: &str, mistakes: &mut Vec<Mistake>) -
         .find(fits)
         .or(choices.first())
         .unwrap_or(schema);
+    let is_nullable = allows(schema, "null") && schema["required"].is_null();
     let read = match &node.shape {
+        // Here null has an effect: a tombstone, or no limit.
+        Shape::Blank if schema["type"].is_null() || (is_nullable && allows(schema, "string")) => {
+            Err(format!("{name} has no value; if you mean null, write it"))
+        }
         _ if schema["type"].is_null() => Ok(verbatim(&node.json())),
-        Shape::Null if allows(schema, "null") && schema["required"].is_null() => Ok(Value::Null),
-        Shape::Null => Err(format!("{name} has no value")),
+        Shape::Blank | Shape::Null if is_nullable => Ok(Value::Null),
+        Shape::Blank | Shape::Null => Err(format!("{name} has no value")),
         Shape::Map(_) if allows(schema, "object") => object(node, schema, name, mistakes),
         Shape::List(all) if allows(schema, "array") => {
             let name = format!("an item of {name}");

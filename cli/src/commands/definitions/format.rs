@@ -19,7 +19,7 @@ pub(super) struct Format(pub(super) Value);
 
 impl Format {
     pub(super) fn new() -> serde_json::Result<Self> {
-        let document = serde_json::to_value(pilgrimage::http::document())?;
+        let document = serde_json::to_value(pilgrimage_http::document())?;
         let api = Api(&document["components"]["schemas"]);
         let sections = Kind::ALL.map(|kind| {
             let section = match kind {
@@ -57,7 +57,7 @@ impl Format {
                 (Some(DURATION | DURATION_OR_NEVER), Some(ms)) => output::millis(ms).into(),
                 (Some(DURATION_OR_NEVER), None) => "never".into(),
                 _ if name == "dead_letter" && description[name].is_null() => "".into(),
-                _ if description[name].is_null() => kind.later_default(name).unwrap_or_default(),
+                _ if description[name].is_null() => kind.omitted_default(name).unwrap_or_default(),
                 _ => description[name].clone(),
             };
             if !kind.is_secret(name) && (!value.is_null() || is_limit(name)) {

@@ -1,6 +1,6 @@
 //! `export`, `diff` and `apply`: a cluster's set-up in files.
 //!
-//! A new setting needs a row in the API's `setting_tables`, and a verdict in `loss` if it is lossy. A new kind of object
+//! A new setting needs a row in the API's `setting_tables`, and a verdict in its `loss_rules` if it is lossy. A new kind of object
 //! needs a variant in `model::Kind` and `Kind::ALL`, the arms that the compiler then asks for, and a dry run in the node.
 
 mod blanks;
@@ -10,7 +10,6 @@ mod export;
 mod file;
 mod format;
 mod impact;
-mod loss;
 mod model;
 mod plan;
 mod prune;

@@ -13,8 +13,6 @@ use crate::failure::Failure;
 use crate::output::json::Tree;
 
 const MISTAKES_SHOWN: usize = 20;
-/// `apply` works with nodes of this level, which refuse the settings of higher ones.
-const BASE_LEVEL: u32 = 6;
 
 /// The settings of one object, under the API's names and in one spelling.
 pub(super) type Settings = Map<String, Value>;
@@ -82,10 +80,10 @@ impl Kind {
         self.names_of(Type::Secret).any(|it| it == name)
     }
 
-    /// The default of a setting that older nodes neither describe nor accept.
-    pub(super) fn later_default(self, name: &str) -> Option<Value> {
-        let setting = self.setting(name).filter(|it| BASE_LEVEL < it.level);
-        setting?.default_value()
+    /// The default of a setting that a description leaves out while it has that value.
+    pub(super) fn omitted_default(self, name: &str) -> Option<Value> {
+        let is_omitted = matches!(name, "event_types" | "event_type_from");
+        self.setting(name).filter(|_| is_omitted)?.default_value()
     }
 
     pub(super) fn on_the_wire(self) -> ObjectKind {

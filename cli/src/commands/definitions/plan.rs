@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use pilgrimage::types::{InvalidSettings, TopicConfig, TopicConfigPatch, TopicSettings, limits};
+use pilgrimage::api::v1::{Loss, loss_rules};
+use pilgrimage::types::{InvalidSettings, TopicConfig, TopicPatch, TopicSettings};
+use pilgrimage_core::types::limits;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -11,10 +13,10 @@ use super::model::{
     Definitions, Found, Id, Kind, Mistake, Settings, State, Wanted, field, items, json_text, same,
     typed,
 };
+use super::rights;
 use super::scope::{self, Scope};
 use super::secrets::{masked, public_part};
 use super::uses::{bound_subjects, put_referenced_subjects_first};
-use super::{loss, rights};
 
 pub(super) const MAY_NOT_LAST: &str =
     "may not last, because auto_replication is on: state only one of the two";
@@ -58,6 +60,12 @@ pub(super) struct Step {
     /// What a deletion loses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) loss: Option<&'static str>,
+    /// What the cluster has counted of its losses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) counted: Vec<Loss>,
+    /// The preview under which it is sent with force, if it needs that.
+    #[serde(skip)]
+    pub(super) forced: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) widens_access: bool,
     /// The topics that it creates although the file does not define them.
@@ -91,6 +99,8 @@ impl Step {
             previous_owner: None,
             delete: false,
             loss: None,
+            counted: Vec::new(),
+            forced: None,
             widens_access: false,
             creates_topics: Vec::new(),
             ends_api_keys: BTreeMap::new(),
@@ -243,11 +253,6 @@ fn step(
         // A schedule is replaced as a whole.
         Kind::Schedule => step.body = merged(old.unwrap_or(&Settings::new()), &wanted.settings),
     }
-    // An export states the settings that older nodes refuse, but they are sent only if needed.
-    step.body.retain(|name, new| {
-        let is_default = id.0.later_default(name).is_some_and(|it| it == *new);
-        !is_default || old.is_some_and(|it| *field(it, name) != *new)
-    });
     for (name, secret) in &wanted.secrets {
         if let Some(value) = step.body.get_mut(name) {
             let secret = secret.clone();
@@ -342,7 +347,7 @@ fn complete_subject(
             field: "versions".into(),
             old: None,
             new: format!("without {later:?}"),
-            loss: Some("deletes versions that producers may use"),
+            loss: Some(loss_rules::DELETED_VERSIONS),
         });
         step.delete_versions = later.into_iter().rev().collect();
     }
@@ -394,7 +399,7 @@ fn change(kind: Kind, name: &str, settings: Option<&Settings>, new: &Value) -> C
         field: name.to_owned(),
         old: old_text,
         new: new_text,
-        loss: settings.and_then(|it| loss::of_change(kind, name, it, new)),
+        loss: settings.and_then(|it| loss_rules::of_change(kind.on_the_wire(), name, it, new)),
     }
 }
 
@@ -418,7 +423,7 @@ fn dependent(of: &TopicSettings) -> [(&'static str, Value); 4] {
 /// Applies the node's own rules to a topic's stated settings, and adds the changes that follow from them.
 fn complete_topic(step: &mut Step, wanted: &Wanted, old: Option<&Settings>) -> Result<(), Refusal> {
     let patch = |settings: &Settings| {
-        typed::<TopicConfigPatch>(&topic_patch(settings)).map_err(|it| (String::new(), it.message))
+        typed::<TopicPatch>(&topic_patch(settings)).map_err(|it| (String::new(), it.message))
     };
     let refusal = |error: InvalidSettings| (error.setting.to_string(), error.to_string());
     let mut defaults = TopicConfig::default();
@@ -461,12 +466,8 @@ fn complete_consumer(
 ) -> Result<(), Refusal> {
     let is_push = step.kind == Kind::Subscription;
     let Some(found) = found else {
-        let mut needed = ["topics", "url", "start"].into_iter();
+        let mut needed = ["topics", "url"].into_iter();
         return match needed.find(|it| is_push && !step.body.contains_key(*it)) {
-            Some("start") => refuse(
-                "start",
-                "is needed: latest, or earliest to send the stored records too",
-            ),
             Some(name) => refuse(name, "is needed"),
             None => Ok(()),
         };
@@ -482,12 +483,6 @@ fn complete_consumer(
     let gains_topic = items(field(&step.body, "topics"))
         .iter()
         .any(|it| !topics.contains(it));
-    if is_push && gains_topic && !wanted.settings.contains_key("start") {
-        return refuse(
-            "topics",
-            "has a new topic, so start is needed: latest, or earliest to send its stored records too",
-        );
-    }
     // A topic that leaves the queue is no longer urgent.
     if let Some(Value::Array(kept)) = step.body.get("topics")
         && !wanted.settings.contains_key("urgent")

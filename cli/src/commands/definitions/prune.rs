@@ -3,10 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use pilgrimage::api::v1::loss_rules;
+
 use super::model::{Definitions, Kind, State, field};
 use super::plan::Step;
+use super::rights;
 use super::scope::{self, Scope};
-use super::{loss, rights};
 
 /// Names what contradicts the file, but is removed only with `--prune`.
 pub(super) fn surplus(definitions: &Definitions, state: &State) -> Vec<String> {
@@ -117,7 +119,7 @@ pub(super) fn add_deletions(
     let mut deletions = Vec::new();
     for (id, found) in state.iter().filter(|(id, _)| doomed.contains(*id)) {
         let mut step = Step::new(id);
-        (step.delete, step.loss) = (true, loss::of_deletion(id.0));
+        (step.delete, step.loss) = (true, loss_rules::of_deletion(id.0.on_the_wire()));
         if id.0 == Kind::Acl {
             step.body = found.description.as_object().cloned().unwrap_or_default();
         }

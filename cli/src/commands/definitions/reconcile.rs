@@ -179,8 +179,7 @@ impl File {
         let mut harms = Vec::new();
         if !options.only_missing && steps.iter().any(Step::may_take_away) {
             let changes = spare::changes(&state, &steps);
-            let found =
-                Box::pin(impact::find(client, &self.format, &changes, &mut warnings)).await?;
+            let found = Box::pin(impact::find(client, &changes)).await?;
             harms = spare::apply(
                 definitions,
                 options.scopes,

@@ -28,6 +28,7 @@ pub(super) fn lines(steps: &[Step], summary: &str, surplus: usize) -> Vec<String
         let keys = step.ends_api_keys.iter();
         lines.extend(keys.map(|(id, name)| format!("  (ends API key {id}: {name})")));
         lines.extend(step.loss.map(marked));
+        lines.extend(step.counted.iter().map(|it| format!("  now: {it}")));
         if step.widens_access {
             lines.push("  (widens access)".into());
         }

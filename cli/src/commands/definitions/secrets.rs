@@ -91,17 +91,15 @@ fn text(given: &Value, dir: &Path) -> Result<String, String> {
         return value.ok_or_else(|| format!("the variable {name} is not set"));
     }
     match given["file"].as_str().map(|path| dir.join(path)) {
-        Some(path) => pilgrimage::text_file::read(&path)
+        Some(path) => pilgrimage_core::text_file::read(&path)
             .map_err(|error| format!("read {}: {error}", path.display())),
         None => Ok(given.as_str().unwrap_or_default().to_owned()),
     }
 }
 
-/// The same without the byte order mark and the line end that a secret gets from a file.
+/// The same without the line end and the blank lines that a secret gets from a file.
 fn line(given: &Value, dir: &Path) -> Result<String, String> {
-    let text = text(given, dir)?;
-    let text = text.trim_start_matches('\u{feff}');
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    Ok(pilgrimage_core::text_file::trim_secret(&text(given, dir)?).to_owned())
 }
 
 /// Headers by name, or one reference to lines of `NAME: VALUE`.

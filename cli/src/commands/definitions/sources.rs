@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use pilgrimage::text_file;
+use pilgrimage_core::text_file;
 
 use super::blanks::{self, Blank};
 use super::format::Format;

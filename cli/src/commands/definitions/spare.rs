@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use pilgrimage::api::v1::{
     ChangeImpact, Impact, ObjectKind, ObjectName, PlannedAction, PlannedChange, PlannedChanges,
 };
-use pilgrimage::impact::{Inventory, Needs};
 
 use super::model::{Definitions, Id, Kind, Mistake, Settings, State, field, mistake, typed};
 use super::plan::{Step, merged};
@@ -15,7 +14,7 @@ use crate::output;
 
 const OBJECTS_SHOWN: usize = 3;
 
-fn named((kind, name): &Id) -> ObjectName {
+pub(super) fn named((kind, name): &Id) -> ObjectName {
     ObjectName::new(kind.on_the_wire(), name)
 }
 
@@ -52,29 +51,6 @@ pub(super) fn changes(state: &State, steps: &[Step]) -> PlannedChanges {
         plan.changes.push(put);
     }
     plan
-}
-
-/// Adds described objects to an inventory that already has the users.
-pub(super) fn add_objects(inventory: &mut Inventory, state: &State) {
-    let roles = BTreeMap::from_iter(inventory.users.iter().map(|it| (&it.name, &it.roles)));
-    for (id, found) in state {
-        let described = |name: &str| found.description[name].as_str().map(str::to_owned);
-        let owner = described("owner");
-        let owner_roles = owner
-            .as_ref()
-            .and_then(|it| roles.get(it).copied())
-            .cloned();
-        let needs = Needs {
-            uses: uses::used(id, &found.settings).iter().map(named).collect(),
-            dead_letter: described("dead_letter").filter(|_| id.0 == Kind::Subscription),
-            owner_roles: found
-                .stopped()
-                .is_none()
-                .then(|| owner_roles.unwrap_or_default()),
-            owner,
-        };
-        inventory.objects.insert(named(id), needs);
-    }
 }
 
 /// The affected objects in words, and whether they are several. None if there are none.

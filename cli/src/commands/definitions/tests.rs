@@ -2,16 +2,15 @@
 
 use std::sync::LazyLock;
 
-use pilgrimage::api::v1::{QueueCounts, QueueDetails};
-use pilgrimage::impact::Inventory;
 use pilgrimage::types::Timestamp;
+use pilgrimage_broker::impact::Inventory;
 use serde_json::{Value, json};
 
 use super::format::Format;
 use super::model::{Definitions, Found, Kind, Mistake, Settings, State, json_text};
 use super::plan::{self, Options, Step};
 use super::scope::Scope;
-use super::{dry_run, file, loss, prune, report, rights, secrets, sources, spare};
+use super::{dry_run, file, prune, report, rights, secrets, sources, spare, uses};
 
 static FORMAT: LazyLock<Format> = LazyLock::new(|| Format::new().unwrap());
 
@@ -57,7 +56,12 @@ fn pruned(text: &str, state: &State, scopes: &[Scope]) -> Vec<String> {
     let mut steps = plan::plan(&definitions, state, options).unwrap();
     prune::add_deletions(&definitions, state, scopes, Some("me"), &mut steps);
     let (changes, mut inventory) = (spare::changes(state, &steps), Inventory::default());
-    spare::add_objects(&mut inventory, state);
+    for (id, found) in state {
+        let needs = inventory.objects.entry(spare::named(id)).or_default();
+        needs
+            .uses
+            .extend(uses::used(id, &found.settings).iter().map(spare::named));
+    }
     let impact = inventory.impact(&changes.changes, Timestamp(0));
     spare::apply(
         &definitions,
@@ -72,15 +76,21 @@ fn pruned(text: &str, state: &State, scopes: &[Scope]) -> Vec<String> {
 
 #[test]
 fn every_setting_of_the_api_has_a_verdict_on_loss() {
-    let verdict =
-        |kind: Kind, name: &str| loss::verdict(kind, name, &Settings::new(), &Value::Null);
+    let verdict = |kind: Kind, name: &str| {
+        pilgrimage::api::v1::loss_rules::verdict(
+            kind.on_the_wire(),
+            name,
+            &Settings::new(),
+            &Value::Null,
+        )
+    };
     for kind in Kind::ALL {
         assert_ne!(FORMAT.fields(kind).count(), 0);
         assert_eq!(verdict(kind, "unheard_of"), None);
         for (name, _) in FORMAT.fields(kind) {
             assert!(
                 verdict(kind, name).is_some(),
-                "add {name} of a {kind} to loss.rs"
+                "add {name} of a {kind} to loss_rules.rs"
             );
         }
     }
@@ -108,11 +118,13 @@ fn a_change_is_sent_with_the_stated_values_that_depend_on_it() {
 }
 
 #[test]
-fn a_setting_that_older_nodes_refuse_is_sent_only_if_it_matters() {
-    for was_on in [false, true] {
-        let text = "subscriptions: {x: {batch: 2, stable_ids: false}}";
-        let steps = plan(text, Kind::Subscription, json!({"stable_ids": was_on})).unwrap();
-        assert_eq!(steps[0].body.contains_key("stable_ids"), was_on);
+fn stable_ids_is_sent_exactly_if_the_file_states_it() {
+    for (stated, is_sent) in [("", false), (", stable_ids: true", true)] {
+        for was_on in [false, true] {
+            let text = format!("subscriptions: {{x: {{batch: 2{stated}}}}}");
+            let steps = plan(&text, Kind::Subscription, json!({"stable_ids": was_on})).unwrap();
+            assert_eq!(steps[0].body.contains_key("stable_ids"), is_sent);
+        }
     }
 }
 
@@ -131,32 +143,6 @@ fn only_fewer_event_types_are_a_loss() {
         let found = steps.first().map(|it| it.changes[0].loss.is_some());
         assert_eq!(found, loses, "{old} to {new}");
     }
-}
-
-#[test]
-fn the_defaults_of_fairness_are_sent_only_to_turn_it_off() {
-    let off = json!({"fair": false, "key_concurrency": 0, "key_rate": "none", "concurrency": 0, "rate": "none", "urgent": []});
-    let on = json!({"fair": true, "key_concurrency": 2, "key_rate": "1/1s", "concurrency": 2, "rate": "1/1s", "urgent": ["x"]});
-    let text = format!("queues: {{x: {off}, y: {off}}}");
-    let steps = plan(&text, Kind::Queue, on).unwrap();
-    let bodies = Vec::from_iter(steps.into_iter().map(|it| Value::from(it.body)));
-    assert_eq!(bodies, [off, json!({})]);
-}
-
-#[test]
-fn a_queue_of_an_older_node_has_the_default_limits_and_is_not_sent_them() {
-    let old = json!({"queue": "x", "topics": ["x"], "lock_ms": 1, "max_deliveries": 1, "backoff_ms": 1, "max_backoff_ms": 1,
-        "key_ordered": false, "max_in_flight": 1, "counts": QueueCounts::default(), "partitions": []});
-    let old = json!(serde_json::from_value::<QueueDetails>(old).unwrap());
-    let bodies = |deliveries: u32| {
-        let text = format!(
-            "queues: {{x: {{max_deliveries: {deliveries}, concurrency: 0, rate: None, urgent: []}}}}"
-        );
-        let steps = plan(&text, Kind::Queue, old.clone()).unwrap();
-        Value::from_iter(steps.into_iter().map(|it| it.body))
-    };
-    assert_eq!(bodies(1), json!([]));
-    assert_eq!(bodies(2), json!([{"max_deliveries": 2}]));
 }
 
 #[test]
@@ -273,6 +259,14 @@ fn a_directory_is_read_as_teams_keep_it() {
             "z.yaml:1: topic b: it is also defined at",
         ),
         ("# nothing\n", "the file is empty"),
+        (
+            "schedules:\n  s:\n    record:\n      value:\n      key: k",
+            "z.yaml:4: value has no value; if you mean null",
+        ),
+        (
+            "topics: {z: {retention_ms: }, y: {retention_ms: ~}}",
+            "z.yaml:1: retention_ms has no value",
+        ),
         ("// ours\n{\n  \"topics\": {}\n}", "line 1 has a comment"),
         (
             "topics:\n  z:\n    partitions:\u{a0}3\n    cleanup: delete",
@@ -344,19 +338,12 @@ fn aliases_cannot_exhaust_memory() {
 }
 
 #[test]
-fn a_topic_change_that_cancellations_prevent_is_no_mistake_in_the_file() {
+fn a_refusal_that_the_cluster_causes_is_no_mistake_in_the_file() {
     let steps = plan("queues: {q: {topics: [t]}}", Kind::Topic, json!({})).unwrap();
     let step = steps.iter().find(|it| it.kind == Kind::Queue).unwrap();
-    for (detail, expected) in [
-        ("topics cannot lose a topic below cluster level 6", false),
-        (
-            "the queue no longer knows which earlier messages were cancelled",
-            false,
-        ),
-        ("topics must be between 1 and 100", true),
-    ] {
-        let refusal = json!({"code": "invalid_settings", "detail": detail});
+    for (cause, expected) in [("cluster", false), ("request", true)] {
+        let refusal = json!({"code": "invalid_settings", "detail": "", "cause": cause});
         let refusal = serde_json::from_value(refusal).unwrap();
-        assert_eq!(dry_run::is_mistake(step, &refusal), expected, "{detail}");
+        assert_eq!(dry_run::is_mistake(step, &refusal), expected, "{cause}");
     }
 }

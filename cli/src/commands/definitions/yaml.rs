@@ -21,6 +21,8 @@ pub(super) struct Node {
 
 #[derive(Debug, Clone)]
 pub(super) enum Shape {
+    /// Nothing at all, which a template leaves for a missing variable.
+    Blank,
     Null,
     Plain(String),
     Quoted(String),
@@ -58,7 +60,7 @@ impl Node {
                 && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
         };
         match &self.shape {
-            Shape::Null => "null".into(),
+            Shape::Blank | Shape::Null => "null".into(),
             Shape::Plain(text) => match text.as_str() {
                 "true" | "True" | "TRUE" | "false" | "False" | "FALSE" => text.to_lowercase(),
                 text if is_number(text) => text.into(),
@@ -116,9 +118,6 @@ fn likely_cause(text: &str, line: usize) -> Option<String> {
 
 /// The documents of `text` that are not empty. There is at least one.
 pub(super) fn parse(text: &str) -> Result<Vec<Node>, Mistake> {
-    // Files that were concatenated keep their byte order marks.
-    let text = text.replace("\n\u{feff}", "\n");
-    let text = text.as_str();
     let (mut open, mut documents) = (Vec::<Open>::new(), Vec::new());
     let (mut anchors, mut bytes) = (BTreeMap::<usize, Node>::new(), 0);
     for event in Parser::new_from_str(text) {
@@ -139,8 +138,10 @@ pub(super) fn parse(text: &str) -> Result<Vec<Node>, Mistake> {
                 let why = "tags are not supported: write {env: NAME} or {file: PATH} for a secret, and quote text that starts with !";
                 return Err(Mistake::new(line, why));
             }
-            Event::Scalar(text, ScalarStyle::Plain, anchor, _) => match &*text {
-                "" | "~" | "null" | "Null" | "NULL" => (Shape::Null, anchor),
+            Event::Scalar(plain, ScalarStyle::Plain, anchor, _) => match &*plain {
+                // The parser puts this in place of a missing scalar.
+                "~" if span.slice(text) != Some("~") => (Shape::Blank, anchor),
+                "~" | "null" | "Null" | "NULL" => (Shape::Null, anchor),
                 text => (Shape::Plain(text.to_owned()), anchor),
             },
             Event::Scalar(text, _, anchor, _) => (Shape::Quoted(text.into_owned()), anchor),
@@ -186,7 +187,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Node>, Mistake> {
         }
         match open.last_mut() {
             Some(parent) => parent.children.push(node),
-            None if matches!(node.shape, Shape::Null) => {}
+            None if matches!(node.shape, Shape::Blank | Shape::Null) => {}
             None => documents.push(node),
         }
     }

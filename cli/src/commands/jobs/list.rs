@@ -6,10 +6,11 @@ use std::num::NonZeroUsize;
 use clap::Args;
 use pilgrimage::api::v1::JobFilter;
 use pilgrimage::client::{Client, ListJobs};
-use pilgrimage::types::{GroupName, limits};
+use pilgrimage::types::GroupName;
+use pilgrimage_core::types::limits;
 
 use super::tables;
-use crate::failure::Failure;
+use crate::failure::{Failure, NEEDED_VERSION};
 use crate::input::key::key_bytes;
 use crate::output::{self, Output};
 
@@ -38,22 +39,24 @@ pub(super) async fn run(client: &Client, args: List, output: Output) -> Result<(
     let (jobs, mut which) = (client.jobs(&args.queue), ListJobs::default());
     (which.states, which.page_token) = (args.state, args.page_token);
     which.key = args.key.map(|it| key_bytes(&it, args.base64)).transpose()?;
-    which.limit = args.limit.map(NonZeroUsize::get);
-    if which == ListJobs::default() {
-        let all = jobs.list().await?;
-        return output.many(&all, || tables::list(&all));
-    }
-    let (limit, mut found) = (which.limit.unwrap_or(limits::PAGE_DEFAULT), Vec::new());
+    let limit = args.limit.map_or(limits::PAGE_DEFAULT, NonZeroUsize::get);
+    let mut found = Vec::new();
     while found.len() < limit {
         which.limit = Some((limit - found.len()).min(limits::PAGE_MAX));
-        let page = jobs.list_page(&which).await?;
+        let is_plain = which.key.is_none() && which.page_token.is_none();
+        let page = match jobs.list_page(&which).await {
+            Err(error) if is_plain && error.status() == Some(400) => {
+                return Err(Failure::from(error).hint(NEEDED_VERSION));
+            }
+            page => page?,
+        };
         found.extend(page.jobs);
         which.page_token = page.next_page_token;
         if which.page_token.is_none() {
             break;
         }
     }
-    output.many(&found, || tables::history(&found))?;
+    output.many(&found, || tables::list(&found))?;
     if let Some(token) = which.page_token {
         output::remark(&format!("for older jobs, add --page-token {token}"));
     }

@@ -8,23 +8,21 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use pilgrimage::api::v1::{Job, JobId, MessageState};
-use pilgrimage::client::{Client, ClientError, Idempotency, JobEvent, Jobs, Publish};
-use pilgrimage::types::{Code, GroupName, TopicName};
+use pilgrimage::client::{Client, Idempotency, JobEvent, Jobs, Publish};
+use pilgrimage::types::{GroupName, TopicName};
 use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use self::tables::{describe, one_line, state, text};
+use self::tables::{describe, escaped, one_line, state, text};
 use crate::connection::target::Target;
-use crate::failure::{Exit, Failure};
+use crate::failure::{Exit, Failure, NEEDED_VERSION};
 use crate::input;
 use crate::output::{self, Output};
 
 const EXIT_CODES: &str = "\
 The exit code of `get` and of `submit --wait` is the job's state: 0 done, 7 dead or otherwise ended without
 success, 8 cancelled, 9 not ended yet.";
-/// How long `submit --wait` waits before it looks whether the job's queue exists.
-const FIRST_WAIT: Duration = Duration::from_secs(1);
 
 /// Submit, await, list, cancel and retry the jobs of a queue.
 #[derive(Debug, Args)]
@@ -59,7 +57,7 @@ enum Action {
         #[arg(long)]
         details: bool,
     },
-    /// List the running and retrying jobs, or with --state, --key or --limit any jobs, the newest first.
+    /// List the jobs of a queue, the newest first.
     List(list::List),
     /// Submit a dead or cancelled job again, and print the new job's id. The exit code is 4 in any other state.
     Retry {
@@ -160,11 +158,12 @@ pub(crate) async fn run(args: JobArgs, target: &Target, output: Output) -> Resul
     }
 }
 
-/// A job, with its input unless the node refuses that, as one of version 0.7.0 does.
-async fn get(jobs: &Jobs, id: &JobId) -> Result<Job, ClientError> {
+/// A job, with its input if the caller may read that.
+async fn get(jobs: &Jobs, id: &JobId) -> Result<Job, Failure> {
     match jobs.get_with_input(id).await {
-        Err(error) if matches!(error.status(), Some(400 | 403 | 409)) => jobs.get(id).await,
-        found => found,
+        Err(error) if error.status() == Some(403) => Ok(jobs.get(id).await?),
+        Err(error) if error.status() == Some(400) => Err(Failure::from(error).hint(NEEDED_VERSION)),
+        found => Ok(found?),
     }
 }
 
@@ -189,47 +188,18 @@ async fn submit(client: &Client, args: Submit, output: Output) -> Result<(), Fai
         (Format::Text, _) => {}
     }
     let topic = args.topic.map_or_else(|| queue.as_str().parse(), Ok)?;
-    // The node takes any topic for a missing queue, but a worker would create that with only the topic of its name.
-    let is_checked = args.wait.is_none() || topic.as_str() != queue.as_str();
-    if is_checked {
-        require_consumed(client, queue, &topic).await?;
-    }
     let jobs = if args.wait.is_some() {
         jobs.awaiting()
     } else {
         jobs
     };
-    let id = match jobs.submit_to(&topic, &record, Idempotency::Own).await {
-        Ok(id) => id,
-        Err(error) => {
-            if !is_checked && error.code() == Some(Code::InvalidRequest) {
-                require_consumed(client, queue, &topic).await?;
-            }
-            return Err(error.into());
-        }
-    };
+    let id = jobs.submit_to(&topic, &record, Idempotency::Own).await?;
     let Some(wait) = args.wait else {
         return output.one(&json!({"id": id}), || id.to_string());
     };
     // The job outlives an interrupted wait, and only its id finds it again.
     output::remark(&format!("waiting for job {id}"));
-    let wait = wait.unwrap_or(Duration::MAX);
-    let mut job = jobs.wait(&id, wait.min(FIRST_WAIT)).await;
-    if !is_checked
-        && job
-            .as_ref()
-            .is_ok_and(|it| it.state == MessageState::NotReached)
-    {
-        // Only its warning matters now.
-        let _ = require_consumed(client, queue, &topic).await;
-    }
-    // Unlike a wait, the request at the end of one does not outlast an outage.
-    let goes_on = job
-        .as_ref()
-        .map_or_else(ClientError::retryable, |it| it.state.is_unfinished());
-    if goes_on && FIRST_WAIT < wait {
-        job = jobs.wait(&id, wait - FIRST_WAIT).await;
-    }
+    let job = jobs.wait(&id, wait.unwrap_or(Duration::MAX)).await;
     // The usual exit codes would promise that nothing has changed.
     let job = job.map_err(|error| {
         let why = Failure::from(error).message;
@@ -238,39 +208,12 @@ async fn submit(client: &Client, args: Submit, output: Output) -> Result<(), Fai
     if output != Output::Table || job.result.is_some() {
         output.one(&job, || job.result.as_deref().map(text).unwrap_or_default())?;
     }
+    if let Some(why) = job.result_error.as_deref().map(escaped) {
+        output::warn(&format!("job {id} is done, but has no result: {why}"));
+    }
     let error = job.last_error.as_ref().map(|it| format!(": {it}"));
     let error = error.unwrap_or_default();
     end_with(&job, format!("job {id} is {}{error}", state(&job)))
-}
-
-/// Refuses a topic whose records would never become jobs of the queue.
-async fn require_consumed(
-    client: &Client,
-    queue: &GroupName,
-    topic: &TopicName,
-) -> Result<(), Failure> {
-    let topics = match client.queue(queue).await {
-        Ok(found) => found.settings.topics,
-        Err(error) if error.code() == Some(Code::GroupNotFound) => {
-            if topic.as_str() != queue.as_str() {
-                let hint = format!("`pilgrimage queue set {queue} --topic {topic}` creates it");
-                return Err(Failure::from(error).hint(hint));
-            }
-            output::warn(&format!(
-                "there is no queue {queue} yet; its first worker creates it"
-            ));
-            return Ok(());
-        }
-        // Submitting needs only the right to write, and no coordinator.
-        Err(error) if error.code().is_some() => return Ok(()),
-        Err(error) => return Err(error.into()),
-    };
-    if topics.iter().any(|it| it == topic.as_str()) {
-        return Ok(());
-    }
-    let why = format!("queue {queue} does not consume the topic {topic}");
-    let hint = format!("--topic takes one of its topics: {}", output::list(&topics));
-    Err(Failure::usage(why).hint(hint))
 }
 
 async fn print_events(

@@ -18,7 +18,7 @@ fn safe(text: &str) -> String {
 }
 
 /// Unlike [`safe`], it also escapes in a pipe, where a line break would forge a field or a row.
-fn escaped(text: &str) -> String {
+pub(super) fn escaped(text: &str) -> String {
     escape(text.into()).into_owned()
 }
 
@@ -54,6 +54,7 @@ pub(super) fn describe(job: &Job, details: bool) -> String {
         ("Last error", job.last_error.as_deref().map(safe)),
         ("Progress", job.progress.as_deref().map(one_line)),
         ("Result", job.result.as_deref().map(one_line)),
+        ("No result", job.result_error.as_deref().map(escaped)),
     ];
     if !details {
         return present(fields);
@@ -88,24 +89,8 @@ fn present(fields: impl IntoIterator<Item = (&'static str, Option<String>)>) -> 
     output::fields(&Vec::from_iter(present))
 }
 
+/// Each job on one line.
 pub(super) fn list(jobs: &[Job]) -> String {
-    let rows = jobs.iter().map(|job| {
-        let cells = [
-            Some(job.id.to_string()),
-            Some(state(job)),
-            job.attempt.map(|it| it.to_string()),
-            job.due.map(output::time),
-            key(job),
-            job.last_error.as_deref().map(safe),
-        ];
-        Vec::from(cells.map(Option::unwrap_or_default))
-    });
-    let headings = ["JOB", "STATE", "ATTEMPT>", "DUE", "KEY", "LAST ERROR"];
-    output::table(&headings, rows.collect())
-}
-
-/// The jobs of a list by state or key, each on one line.
-pub(super) fn history(jobs: &[Job]) -> String {
     let rows = jobs.iter().map(|job| {
         let cells = [
             Some(job.id.to_string()),

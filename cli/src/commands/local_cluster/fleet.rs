@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use pilgrimage::autoscale::Resize;
-use pilgrimage::cluster::SECRET_FILE_NAME;
 use pilgrimage::config::{Config, KafkaListener, NodeConfig};
 use pilgrimage::server;
-use pilgrimage::types::{BrokerId, limits};
+use pilgrimage::types::BrokerId;
+use pilgrimage_cluster::SECRET_FILE_NAME;
+use pilgrimage_core::types::limits;
 use tokio::sync::{mpsc, watch};
 
 use super::link::{Request, Requests, Response, Responses};

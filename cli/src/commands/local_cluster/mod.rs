@@ -117,7 +117,7 @@ pub(crate) async fn run(shared: &NodeConfig) -> Result<(), Failure> {
 /// A port below those that systems hand out by themselves (from 32768 on): a node that is started again finds its
 /// own still free.
 fn random_port() -> u16 {
-    (10_000 + uuid::Uuid::new_v4().as_u128() % 20_000) as u16
+    rand::random_range(10_000..30_000)
 }
 
 /// The nodes' configurations, with ports of our own choice if it is left to us.

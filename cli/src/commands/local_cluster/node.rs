@@ -427,6 +427,10 @@ fn arguments(config: &NodeConfig) -> Vec<OsString> {
         let interval = format!("{}ms", store.upload_interval.as_millis());
         say("object-store", store.url.to_string().into());
         say("restore", store.restore.to_string().into());
+        say(
+            "accept-data-loss",
+            store.accept_data_loss.to_string().into(),
+        );
         say("upload-interval", interval.into());
         if let Some(generation) = store.reclaim_generation {
             say("reclaim-generation", generation.to_string().into());
@@ -435,6 +439,9 @@ fn arguments(config: &NodeConfig) -> Vec<OsString> {
             "object-store-cache-bytes",
             store.cache_bytes.to_string().into(),
         );
+    }
+    for node in &config.finalize_without {
+        say("finalize-without", node.as_str().into());
     }
     for range in &config.push_allow {
         say("push-allow", range.to_string().into());
@@ -535,6 +542,8 @@ mod tests {
         proxied.push_hosts = Some(vec!["*.example.com".into(), "10.0.0.0/8".into()]);
         proxied.object_store = some("file:///u/v");
         proxied.restore = Some(true);
+        proxied.finalize_without = Some(["a", "b"].map(|id| id.parse().unwrap()).into());
+        proxied.accept_data_loss = Some(true);
         proxied.reclaim_generation = Some(2);
         proxied.memory_limit = Some(1 << 30);
         proxied.shutdown_timeout = Some(Duration::from_secs(70));

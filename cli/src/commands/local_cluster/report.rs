@@ -7,8 +7,8 @@ use std::convert::Infallible;
 use std::io::{BufRead, BufReader, Read};
 
 use pilgrimage::broker::{ClusterStatus, NodeDescription};
-use pilgrimage::metadata::NodeStatus;
 use pilgrimage::server::Running;
+use pilgrimage_metadata::NodeStatus;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 

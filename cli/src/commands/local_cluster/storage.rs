@@ -1,10 +1,11 @@
 //! The storage of a local cluster: a folder for each node, the secret, and a note of the nodes.
 
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use pilgrimage::cluster::ClusterSecret;
 use pilgrimage::config::Config;
 use pilgrimage::types::BrokerId;
+use pilgrimage_cluster::ClusterSecret;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
@@ -147,7 +148,11 @@ pub(super) fn check(
 /// Makes the folder and, unless it was given, the secret in it.
 pub(super) fn prepare(config: &Config) -> Result<(), Failure> {
     let storage = &config.storage;
-    std::fs::create_dir_all(storage).map_err(|error| unusable(storage, &error))?;
+    let made = std::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(storage);
+    made.map_err(|error| unusable(storage, &error))?;
     if config.cluster_secret_file.is_none() {
         ClusterSecret::read_or_create(storage)
             .map_err(|error| Failure::failed(error.to_string()))?;

@@ -1,11 +1,11 @@
 //! Input that is one JSON array, read element by element.
 
-use super::split::{Item, Split, check_json, utf8};
+use super::split::{Item, Split, check_json};
 use crate::failure::Failure;
 use crate::input::at_line;
 use crate::output::json::{self, Strings};
 
-const LINES_HINT: &str = "for one JSON value per line, use --format json";
+const LINES_HINT: &str = "for one JSON value, or one after another, use --format json";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
@@ -90,7 +90,7 @@ impl JsonArray {
     fn end_element(&mut self, next: State) -> Result<Item, Failure> {
         let line = self.element_line;
         // Checked first: without its white space, `1 2` would be valid.
-        check_json(utf8(&self.element, line)?, line)?;
+        check_json(&self.element, line)?;
         let bytes = json::compact(&self.element).into();
         self.element.clear();
         self.state = next;

@@ -5,7 +5,6 @@ use bytes::Bytes;
 use super::split::{Item, Split};
 use crate::failure::Failure;
 use crate::input::at_line;
-use crate::input::encoding::UTF8_BOM;
 
 /// Cuts input at line feeds and keeps every other byte.
 #[derive(Debug)]
@@ -51,14 +50,42 @@ impl Split for Lines {
     }
 }
 
-/// Lines of JSON: blank lines and the CR of a CRLF are not data.
+/// Lines of text, which end in LF or CRLF.
 #[derive(Debug)]
-pub(super) struct JsonLines(pub(super) Lines);
+pub(super) struct TextLines {
+    lines: Lines,
+    keeps_blank: bool,
+}
 
-impl Split for JsonLines {
+impl TextLines {
+    /// Every line, also a blank one.
+    pub(super) fn all(bytes_max: usize) -> Self {
+        Self {
+            lines: Lines::new(bytes_max),
+            keeps_blank: true,
+        }
+    }
+
+    /// The lines that have more than white space.
+    pub(super) fn filled(bytes_max: usize) -> Self {
+        Self {
+            lines: Lines::new(bytes_max),
+            keeps_blank: false,
+        }
+    }
+
+    fn cleaned(&self, mut item: Item) -> Option<Item> {
+        while item.bytes.ends_with(b"\r") {
+            item.bytes.truncate(item.bytes.len() - 1);
+        }
+        (self.keeps_blank || !item.bytes.trim_ascii().is_empty()).then_some(item)
+    }
+}
+
+impl Split for TextLines {
     fn next(&mut self, input: &mut &[u8]) -> Result<Option<Item>, Failure> {
-        while let Some(item) = self.0.next(input)? {
-            if let Some(item) = cleaned(item) {
+        while let Some(item) = self.lines.next(input)? {
+            if let Some(item) = self.cleaned(item) {
                 return Ok(Some(item));
             }
         }
@@ -66,20 +93,16 @@ impl Split for JsonLines {
     }
 
     fn finish(&mut self) -> Result<Option<Item>, Failure> {
-        Ok(self.0.finish()?.and_then(cleaned))
+        match self.lines.finish()?.and_then(|item| self.cleaned(item)) {
+            // An editor shows several lines here, but HL7, for one, has CRs within a message.
+            Some(item) if item.line == 1 && item.bytes.contains(&b'\r') => Err(at_line(
+                1,
+                "the lines end in a carriage return (CR) alone",
+            )
+            .hint("`tr '\\r' '\\n'` converts them; --format raw stores the input as one record")),
+            item => Ok(item),
+        }
     }
-}
-
-fn cleaned(Item { line, bytes }: Item) -> Option<Item> {
-    // Concatenated files have a BOM at the start of each.
-    let mut text = bytes.strip_prefix(UTF8_BOM).unwrap_or(&bytes);
-    while let [before @ .., b'\r'] = text {
-        text = before;
-    }
-    (!text.trim_ascii().is_empty()).then(|| Item {
-        line,
-        bytes: bytes.slice_ref(text),
-    })
 }
 
 #[cfg(test)]
@@ -92,6 +115,22 @@ mod tests {
         let lines = all(Lines::new(100), b"a\r\n\n\0long line\nend").unwrap();
         let lines: Vec<_> = lines.iter().map(|(_, text)| text).collect();
         assert_eq!(lines, ["a\r", "", "\0long line", "end"]);
+    }
+
+    #[test]
+    fn text_loses_only_its_line_ends() {
+        let input = b"a \r\n \r\nb\rc\nd\r";
+        let [a, blank, b, d] = [(1, "a "), (2, " "), (3, "b\rc"), (4, "d")];
+        for (lines, expected) in [
+            (TextLines::all(9), vec![a, blank, b, d]),
+            (TextLines::filled(9), vec![a, b, d]),
+        ] {
+            let found = all(lines, input).unwrap();
+            let found = Vec::from_iter(found.iter().map(|(line, text)| (*line, text.as_str())));
+            assert_eq!(found, expected);
+        }
+        let error = all(TextLines::all(9), b"a\rb\r").unwrap_err();
+        assert!(error.contains("carriage return"), "{error}");
     }
 
     #[test]

@@ -3,10 +3,9 @@
 use serde::de::IgnoredAny;
 
 use super::csv::looks_like_csv;
-use super::lines::Lines;
+use super::lines::TextLines;
 use super::split::{Item, Split};
 use crate::failure::Failure;
-use crate::input::encoding::{Encoding, UTF8_BOM};
 use crate::output::json;
 use crate::output::warn;
 
@@ -14,48 +13,23 @@ use crate::output::warn;
 const SAMPLE_LINES: u64 = 10;
 const SAMPLE_BYTES: usize = 64 * 1024;
 
-/// Passes lines on unchanged and gives each warning once.
+/// Passes lines on unchanged and warns once.
 #[derive(Debug)]
 pub(super) struct WatchedLines {
-    lines: Lines,
+    lines: TextLines,
     /// The first lines; none once they are inspected.
     sample: Option<Vec<u8>>,
-    /// With `--key-separator`, columns are expected.
-    is_keyed: bool,
-    has_crlf: bool,
 }
 
 impl WatchedLines {
-    pub(super) fn new(lines: Lines, is_keyed: bool) -> Self {
+    pub(super) fn new(lines: TextLines) -> Self {
         Self {
             lines,
             sample: Some(Vec::new()),
-            is_keyed,
-            has_crlf: false,
         }
     }
 
     fn watch(&mut self, Item { line, bytes }: &Item) {
-        if *line == 1 {
-            match Encoding::detect(bytes) {
-                Some((Encoding::Utf8, 1..)) => warn(
-                    "the input starts with a byte order mark (BOM), which --format lines keeps in \
-                     the first record",
-                ),
-                Some((Encoding::Utf16Le | Encoding::Utf16Be, _)) => warn(
-                    "the input looks like UTF-16, which --format lines does not decode; convert it \
-                     with `iconv -f UTF-16 -t UTF-8`, or use --format json or csv",
-                ),
-                _ => {}
-            }
-        }
-        if !self.has_crlf && bytes.ends_with(b"\r") {
-            self.has_crlf = true;
-            warn(&format!(
-                "line {line} ends in CRLF; --format lines keeps the CR in the record \
-                 (`tr -d '\\r'` removes it)"
-            ));
-        }
         if let Some(sample) = &mut self.sample {
             sample.extend(bytes.iter().take(SAMPLE_BYTES));
             sample.push(b'\n');
@@ -66,10 +40,9 @@ impl WatchedLines {
     }
 
     fn inspect(&mut self) {
-        let Some(sample) = self.sample.take().filter(|_| !self.is_keyed) else {
+        let Some(sample) = self.sample.take() else {
             return;
         };
-        let sample = sample.strip_prefix(UTF8_BOM).unwrap_or(&sample);
         if let Some((kind, advice)) = guess(sample.trim_ascii_start()) {
             warn(&format!(
                 "the input looks like {kind}, but each line is stored as plain text; use {advice}"

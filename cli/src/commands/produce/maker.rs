@@ -6,7 +6,7 @@ use pilgrimage::record::{Format, InvalidRecord, Record, partition_for_key, well_
 
 use super::InputFormat;
 use super::encoded::BY_ENCODED_KEY;
-use super::split::{check_json, utf8};
+use super::split::check_json;
 use crate::failure::Failure;
 use crate::input::at_line;
 use crate::output::json;
@@ -36,7 +36,6 @@ impl Maker {
     ) -> Result<(u32, Record), Failure> {
         let mut value: Bytes = line.into();
         if self.format == InputFormat::Ndjson {
-            utf8(&value, number)?;
             let (partition, record) = record_of_line(&value).map_err(|why| {
                 at_line(number, why).hint(
                     "--format ndjson takes records such as {\"value\":1}; for bare values, use --format json or json-array",
@@ -68,9 +67,7 @@ impl Maker {
         }
         let format = match self.format {
             InputFormat::Json => {
-                check_json(utf8(&value, number)?, number).map_err(|failure| {
-                    failure.hint("--format json takes one value per line; for an array, use --format json-array")
-                })?;
+                check_json(&value, number)?;
                 Format::Json
             }
             InputFormat::JsonArray | InputFormat::Csv => Format::Json,
@@ -83,6 +80,13 @@ impl Maker {
         if let Some(name) = &self.key_field {
             let object = well_formed_json(value.clone());
             key = Some(key_of(&object, name).map_err(|why| at_line(number, why))?);
+        }
+        // Such records would replace each other in a compacted topic.
+        let is_blank = key.as_ref().is_some_and(|it| it.trim_ascii().is_empty());
+        if is_blank && self.key.is_none() && self.format != InputFormat::Raw {
+            return Err(at_line(number, "the key is empty").hint(
+                "give every record a key; if the empty key is meant, use --key '' or --format ndjson",
+            ));
         }
         let record = Record {
             key,
@@ -112,7 +116,7 @@ impl Maker {
         number: u64,
     ) -> Result<(u32, Record), Failure> {
         let invalid = |error: InvalidRecord| match self.format {
-            InputFormat::Lines | InputFormat::BinaryFile => {
+            InputFormat::Lines | InputFormat::Raw | InputFormat::BinaryFile => {
                 Failure::failed(format!("record {number}: {error}"))
             }
             _ => at_line(number, error),

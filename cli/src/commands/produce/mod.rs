@@ -2,8 +2,8 @@
 
 mod csv;
 mod encoded;
-
 mod json_array;
+mod json_values;
 mod lines;
 mod lookalike;
 mod maker;
@@ -22,37 +22,38 @@ use indicatif::{ProgressBar, ProgressStyle};
 use pilgrimage::api::v1::{ProduceRequest, TopicSchema, VersionId};
 use pilgrimage::client::{Acks, Client, ClientOptions, ProduceOptions};
 use pilgrimage::record::Codec;
-use pilgrimage::types::{Code, TopicName, limits};
+use pilgrimage::types::{Code, TopicName};
+use pilgrimage_core::text_file::Decoder;
+use pilgrimage_core::types::limits;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 
 use crate::connection::target::{self, Target};
 use crate::failure::{Exit, Failure};
 use crate::input;
-use crate::input::encoding::Decoder;
 use crate::output::{self, Output};
 use csv::{Csv, FieldTypes};
 use json_array::JsonArray;
-use lines::{JsonLines, Lines};
+use json_values::JsonValues;
+use lines::{Lines, TextLines};
 use lookalike::WatchedLines;
 use maker::Maker;
 use sender::{Sender, Summary};
 use split::Split;
 
 const AFTER_HELP: &str = "\
-Lines and values are stored byte for byte: `pilgrimage consume --topic T --format raw` returns them.
 Records with the same key go to the same partition, in order. Records without a key all go to one
 partition, so that their order is kept; --partition chooses it. Acknowledgements are cumulative:
 on a failure, the error says how many records are acknowledged.
 
-The formats json, json-array, ndjson and csv read UTF-8 and UTF-16 and ignore a byte order mark (BOM),
-CRLF line endings and blank lines. The format lines keeps all of these and warns about a BOM, CRLF,
-UTF-16, and input that looks like JSON or CSV.
+Input is UTF-8, or UTF-16 with a byte order mark, and its lines end in LF or CRLF. Only the formats raw
+and binary-file keep every byte. Blank lines are skipped, except by raw, and by lines without
+--key-separator.
 
 The format csv detects the separator (comma, semicolon, tab or |) and a title above the header from
 the first 50 lines. With both --separator and --header-line it does not wait for those lines.
 A file without a header needs --no-header or --columns. If the topic has a schema, cells become the
 numbers, booleans and nulls that its fields take.
-A row of empty values is a record; at the end of the input, such rows are skipped with a warning.";
+A repeated header is skipped. A row of empty values is a record, except at the end and with --key-field.";
 
 /// Write records into a topic: each VALUE, or each line of stdin or of a file.
 #[derive(Debug, Args)]
@@ -121,10 +122,12 @@ pub(crate) struct ProduceArgs {
 /// Input format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 enum InputFormat {
-    /// Each line is one value, byte for byte.
+    /// Each line of text is one value.
     #[default]
     Lines,
-    /// Each line is one value in JSON, kept exactly as written.
+    /// The bytes up to each line feed are one value, as `consume --format raw` writes them.
+    Raw,
+    /// JSON values, one after another. One that takes several lines is stored without its indentation.
     Json,
     /// One JSON array; each element is one value, without the white space between its tokens.
     JsonArray,
@@ -164,9 +167,9 @@ const SETTLE: Duration = Duration::from_secs(5);
 const ATTEMPTS: u32 = 30;
 /// How long a record waits for company when the input falls silent.
 const LINGER: Duration = Duration::from_millis(20);
-/// Longest line that may hold a value in JSON.
+/// Longest line that may hold a key and a value.
 const LINE_BYTES_MAX: usize = limits::RECORD_BYTES_MAX as usize + limits::KEY_BYTES + 64;
-/// Longest NDJSON line or array element: escapes make a value up to six times as long.
+/// Longest JSON value or NDJSON line: escapes make a value up to six times as long.
 const JSON_BYTES_MAX: usize = 6 * LINE_BYTES_MAX;
 
 /// Runs `produce`.
@@ -240,14 +243,14 @@ pub(crate) fn progress(quiet: bool, total: Option<u64>) -> ProgressBar {
 
 /// Refuses options that the input format would ignore.
 fn check_options(args: &ProduceArgs) -> Result<(), Failure> {
-    use InputFormat::{Csv, Json, JsonArray, Ndjson};
+    use InputFormat::{Csv, Json, JsonArray, Lines, Ndjson, Raw};
     let has_key = args.key.is_some() || args.key_separator.is_some() || args.key_field.is_some();
     let is_for_csv = args.separator.is_some()
         || args.header_line.is_some()
         || args.no_header
         || !args.columns.is_empty();
     let why = match args.format {
-        format if !args.values.is_empty() && !matches!(format, InputFormat::Lines | Json) => {
+        format if !args.values.is_empty() && !matches!(format, Lines | Raw | Json) => {
             "a VALUE is text, or JSON with --format json; the other formats read stdin or --file"
         }
         Ndjson if has_key || !args.headers.is_empty() => {
@@ -272,19 +275,19 @@ fn check_options(args: &ProduceArgs) -> Result<(), Failure> {
 
 async fn values(args: &ProduceArgs, client: &Client, sending: Client) -> Result<Summary, Failure> {
     let encodes_keys = args.encode && encoded::binds_keys(client, &args.topic).await?;
-    let details = match client.topic_details(&args.topic).await {
+    let topic = match client.topic(&args.topic).await {
         Err(error) if error.code() == Some(Code::TopicNotFound) => {
             // Whether topics come into being by being written to is for the node to say.
             let nothing = ProduceRequest::default();
             let options = ProduceOptions::default();
             client.produce(&args.topic, &nothing, &options).await?;
-            client.topic_details(&args.topic).await?
+            client.topic(&args.topic).await?
         }
         other => other?,
     };
-    let (topic, is_compacted) = (details.topic, details.cleanup.compacts());
+    let is_compacted = topic.cleanup.compacts();
     let is_csv = args.format == InputFormat::Csv;
-    // Older nodes have no schemas. A node refuses what it cannot take, so a failure here does no harm.
+    // A node refuses what it cannot take, so a failure here does no harm.
     let schema = match is_compacted || is_csv {
         true => client.topic_schema(&args.topic).await.unwrap_or_default(),
         false => TopicSchema::default(),
@@ -309,7 +312,7 @@ async fn values(args: &ProduceArgs, client: &Client, sending: Client) -> Result<
         partitions: topic.partitions,
         max_record_bytes: topic.max_record_bytes,
         // Any will do, but not the same one for everybody.
-        sticky: uuid::Uuid::new_v4().as_fields().0 % topic.partitions.max(1),
+        sticky: rand::random_range(0..topic.partitions.max(1)),
         partition: args.partition,
         key: args.key.clone().map(Bytes::from),
         key_field: args.key_field.clone(),
@@ -401,11 +404,14 @@ async fn feed(
         return Ok(());
     }
     let (input, total) = open(args.file.as_deref()).await?;
-    let lines = Lines::new(LINE_BYTES_MAX);
     let mut split: Box<dyn Split> = match args.format {
-        InputFormat::Lines => Box::new(WatchedLines::new(lines, args.key_separator.is_some())),
-        InputFormat::Json => Box::new(JsonLines(lines)),
-        InputFormat::Ndjson => Box::new(JsonLines(Lines::new(JSON_BYTES_MAX))),
+        InputFormat::Lines | InputFormat::Json if args.key_separator.is_some() => {
+            Box::new(TextLines::filled(LINE_BYTES_MAX))
+        }
+        InputFormat::Lines => Box::new(WatchedLines::new(TextLines::all(LINE_BYTES_MAX))),
+        InputFormat::Raw => Box::new(Lines::new(LINE_BYTES_MAX)),
+        InputFormat::Json => Box::new(JsonValues::new(JSON_BYTES_MAX)),
+        InputFormat::Ndjson => Box::new(TextLines::filled(JSON_BYTES_MAX)),
         InputFormat::JsonArray => Box::new(JsonArray::new(JSON_BYTES_MAX)),
         InputFormat::Csv => {
             let given = csv::Given {
@@ -414,7 +420,8 @@ async fn feed(
                 no_header: args.no_header
                     || (!args.columns.is_empty() && args.header_line.is_none()),
             };
-            Box::new(Csv::new(given, args.columns.clone(), types))
+            let is_keyed = args.key_field.is_some();
+            Box::new(Csv::new(given, args.columns.clone(), types, is_keyed))
         }
         InputFormat::BinaryFile => {
             let mut value = Vec::new();
@@ -426,7 +433,7 @@ async fn feed(
             return sender.finish().await;
         }
     };
-    let mut decoder = (args.format != InputFormat::Lines).then(Decoder::default);
+    let mut decoder = (args.format != InputFormat::Raw).then(Decoder::default);
     sender.bar = progress(args.quiet, total);
     let mut input = BufReader::with_capacity(256 * 1024, input);
     loop {
@@ -439,8 +446,11 @@ async fn feed(
             }
         };
         let chunk = chunk.map_err(|error| Failure::failed(format!("read the input: {error}")))?;
-        let decoded = decoder.as_mut().map(|d| d.decode(chunk)).transpose()?;
-        let mut rest = decoded.as_deref().unwrap_or(chunk);
+        let text = decoder
+            .as_mut()
+            .map(|it| it.decode(chunk, chunk.is_empty()));
+        let text = text.transpose().map_err(|it| not_text(&it, args.format))?;
+        let mut rest = text.as_ref().map_or(chunk, String::as_bytes);
         while let Some(item) = split.next(&mut rest)? {
             sender.push(made.record(item.bytes, item.line)?).await?;
         }
@@ -455,4 +465,14 @@ async fn feed(
         sender.push(made.record(item.bytes, item.line)?).await?;
     }
     sender.finish().await
+}
+
+fn not_text(error: &std::io::Error, format: InputFormat) -> Failure {
+    let raw = match format {
+        InputFormat::Lines => "; --format raw stores the bytes of each line as they are",
+        _ => "",
+    };
+    Failure::failed(error.to_string()).hint(format!(
+        "`iconv -f ENCODING -t UTF-8 FILE` converts it, for example from WINDOWS-1252 or UTF-16LE{raw}"
+    ))
 }

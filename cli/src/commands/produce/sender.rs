@@ -7,7 +7,8 @@ use indicatif::ProgressBar;
 use pilgrimage::api::v1::{Ack, NewProducer, ProducedBatches};
 use pilgrimage::client::{Acks, Client, ClientError, ProduceOptions};
 use pilgrimage::record::{BatchBuilder, Codec, HEADER_LEN, Producer, Record};
-use pilgrimage::types::{Clock, Outcome, Partition, SystemClock, TopicName, limits};
+use pilgrimage::types::{Clock, Outcome, Partition, SystemClock, TopicName};
+use pilgrimage_core::types::limits;
 use serde::Serialize;
 use tokio::task::JoinSet;
 

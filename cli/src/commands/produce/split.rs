@@ -22,25 +22,34 @@ pub(super) trait Split {
     fn finish(&mut self) -> Result<Option<Item>, Failure>;
 }
 
-/// The input as text, or an error that names the line of the first invalid byte.
-pub(super) fn utf8(bytes: &[u8], first_line: u64) -> Result<&str, Failure> {
-    std::str::from_utf8(bytes).map_err(|error| {
-        let valid = &bytes[..error.valid_up_to()];
-        let line = first_line + valid.iter().filter(|&&byte| byte == b'\n').count() as u64;
-        at_line(line, "the text is not valid UTF-8")
-            .hint("save the file as UTF-8, or convert it: `iconv -f WINDOWS-1252 -t UTF-8 FILE`")
-    })
+/// Checks that `text`, which starts on `first_line`, is one JSON value.
+pub(super) fn check_json(text: &[u8], first_line: u64) -> Result<(), Failure> {
+    match serde_json::from_slice::<serde::de::IgnoredAny>(text) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(invalid_json(text, first_line, &error)),
+    }
 }
 
-/// Checks that `text`, which starts on `first_line`, is one JSON value.
-pub(super) fn check_json(text: &str, first_line: u64) -> Result<(), Failure> {
-    let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(text) else {
-        return Ok(());
-    };
-    let line = first_line + error.line().saturating_sub(1) as u64;
+/// Names the line of the input that has the error, and quotes the place.
+pub(super) fn invalid_json(text: &[u8], first_line: u64, error: &serde_json::Error) -> Failure {
+    // The parser gives column 0 of the next line for a line feed.
+    let index = error
+        .line()
+        .saturating_sub(1 + usize::from(error.column() == 0));
+    let line = text.split(|&byte| byte == b'\n').nth(index);
+    let place = line.and_then(|it| it.get(error.column().checked_sub(1)?..));
+    let place = place.filter(|_| !error.is_eof()).map(|it| {
+        let start = String::from_utf8_lossy(&it[..it.len().min(20)]);
+        format!(", at {:?}", start.trim_end())
+    });
     let why = error.to_string();
     let why = why.split(" at line ").next().unwrap_or_default();
-    Err(at_line(line, format!("invalid JSON: {why}")))
+    let why = format!("invalid JSON: {why}{}", place.unwrap_or_default());
+    let failure = at_line(first_line + index as u64, why);
+    match index {
+        0 => failure,
+        _ => failure.hint(format!("the value starts on line {first_line}")),
+    }
 }
 
 /// Every item of `input` with its line, or the error, when it arrives one byte at a time.

@@ -8,7 +8,6 @@ use pilgrimage::api::v1::{SchemaDefinition, SchemaReference, SchemaType, Version
 use serde_json::Value;
 
 use crate::failure::Failure;
-use crate::input::encoding::Decoder;
 
 /// The longest input: the registry's largest schema, in UTF-16 or escaped as a JSON string.
 const INPUT_BYTES_MAX: u64 = 4 << 20;
@@ -96,14 +95,7 @@ fn read_text(path: Option<&Path>) -> Result<String, Failure> {
     if INPUT_BYTES_MAX < source.take(INPUT_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 {
         return Err(Failure::failed("the schema is larger than 1 MiB"));
     }
-    let mut decoder = Decoder::default();
-    let utf8 = [decoder.decode(&bytes)?, decoder.decode(&[])?].concat();
-    String::from_utf8(utf8).map_err(|error| {
-        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = valid.split(|byte| *byte == b'\n').count();
-        Failure::failed(format!("line {line}: invalid UTF-8"))
-            .hint("save the file as UTF-8 or UTF-16")
-    })
+    Ok(pilgrimage_core::text_file::decode(bytes)?)
 }
 
 fn definition(

@@ -1,6 +1,5 @@
 //! The schema registry: `schema register|get|list|check|diff|config|mode|delete|bind|unbind|binding`.
 
-mod diff;
 mod file;
 mod settings;
 mod text;
@@ -273,7 +272,10 @@ async fn compare(
         }
     };
     let old = client.schema_version(subject, old).await?;
-    let hunks = diff::unified(&text::whole(&old.definition), &text::whole(&new.definition));
+    let texts = [&old, &new].map(|it| text::whole(&it.definition));
+    let [before, after] = texts.each_ref().map(|it| Vec::from_iter(it.lines()));
+    let changes = similar::TextDiff::from_slices(&before, &after);
+    let hunks = changes.unified_diff().to_string();
     let result =
         json!({ "subject": new.subject, "old": old.version, "new": new.version, "diff": hunks });
     output.one(&result, || {

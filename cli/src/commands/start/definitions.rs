@@ -226,7 +226,8 @@ async fn create_and_compare(
         let plan = file.plan_missing(&client).await?;
         // What a key has created ends with the key.
         if plan.needs_owner() {
-            let stored = pilgrimage::text_file::read(&running.storage().join("admin-password"));
+            let stored =
+                pilgrimage_core::text_file::read(&running.storage().join("admin-password"));
             let password = auth.admin_password.clone();
             let password = password.unwrap_or_else(|| stored.unwrap_or_default().trim().into());
             client = anonymous.with_credentials(Credentials::password("admin", password));

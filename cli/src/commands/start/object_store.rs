@@ -23,6 +23,9 @@ pub(super) struct ObjectStoreArgs {
     /// Rebuild the cluster from the object store, if this node would otherwise create a new one.
     #[arg(long, env = "PILGRIMAGE_RESTORE", hide_env_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
     restore: Option<bool>,
+    /// Let --restore go on without the records of missing or corrupt objects.
+    #[arg(long, env = "PILGRIMAGE_ACCEPT_DATA_LOSS", hide_env_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
+    accept_data_loss: Option<bool>,
     /// Take back an object store that was emptied or taken over. The error or health finding gives the number, which
     /// acts only once.
     #[arg(
@@ -44,6 +47,7 @@ impl ObjectStoreArgs {
     pub(super) fn apply(&self, options: &mut NodeOptions) {
         options.object_store = self.object_store.clone();
         options.restore = self.restore;
+        options.accept_data_loss = self.accept_data_loss;
         options.reclaim_generation = self.reclaim_generation;
         options.upload_interval = self.upload_interval;
         options.object_store_cache_bytes = self.object_store_cache_bytes;

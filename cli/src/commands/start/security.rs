@@ -156,9 +156,7 @@ pub(super) fn admin_password() -> Result<Option<Secret>, Failure> {
     match std::env::var(ADMIN_PASSWORD) {
         Ok(text) => {
             // A secret that was made from a file often has that file's byte order mark and line end.
-            let password = text
-                .trim_start_matches('\u{feff}')
-                .trim_end_matches(['\r', '\n']);
+            let password = pilgrimage_core::text_file::trim_secret(&text);
             Ok((!password.is_empty()).then(|| password.into()))
         }
         Err(VarError::NotPresent) => Ok(None),

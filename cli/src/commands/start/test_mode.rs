@@ -69,7 +69,7 @@ fn samples() -> [Vec<u8>; 4] {
 }
 
 async fn round_trip(config: &NodeConfig, running: &Running, url: &str) -> Result<String, Failure> {
-    let topic: TopicName = format!("test-{}", uuid::Uuid::new_v4().simple()).parse()?;
+    let topic: TopicName = format!("test-{:032x}", rand::random::<u128>()).parse()?;
     let samples = samples();
     let (read, listener) = if config.auth.is_none() && config.tls.is_none() {
         (over_http(url, &topic, &samples).await?, String::new())

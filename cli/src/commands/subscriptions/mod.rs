@@ -5,20 +5,24 @@ mod tables;
 
 use clap::{Args, Subcommand, ValueEnum};
 use pilgrimage::api::v1::{
-    AttemptQuery, DeadLetterId, DeliveryAttempt, RotateSecretRequest, Subscription,
+    AttemptQuery, DeadLetterId, DeliveryAttempt, DryRunAction, RotateSecretRequest, Subscription,
     SubscriptionState,
 };
 use pilgrimage::client::{Client, ClientError};
-use pilgrimage::types::{Code, GroupName, Offset, Partition, TopicName, limits};
+use pilgrimage::types::{Code, GroupName, Offset, Partition, TopicName};
+use pilgrimage_core::types::limits;
 use serde_json::json;
 
 use crate::commands::messages::{self, MessageAction};
+use crate::commands::previews::Change;
 use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::output::{self, Output};
 use settings::{Settings, given_secret};
 
 const CHANGE_HINT: &str = "`pilgrimage subscription set` changes an existing subscription";
+const URL_HINT: &str = "`pilgrimage subscription set NAME --endpoint URL` sets the URL that receives the records. \
+    A node behind a proxy that hides its responses can be named with PILGRIMAGE_URL";
 
 /// Deliver records to HTTP endpoints (webhooks).
 #[derive(Debug, Args)]
@@ -66,7 +70,7 @@ enum Action {
     },
     /// Change settings of a subscription. With --endpoint and --topic, a missing one is created.
     ///
-    /// As with `create`, a new one gets the stored records too unless --start says otherwise, and its signing secret is printed.
+    /// As with `create`, a new one needs --start if its topics have records, and its signing secret is printed.
     Set {
         /// The subscription's name.
         name: GroupName,
@@ -84,6 +88,12 @@ enum Action {
         no_headers: bool,
         #[command(flatten)]
         settings: Settings,
+        /// Drop conditions of the filter that are not repeated, and topics that have undelivered records.
+        #[arg(long)]
+        force: bool,
+        /// Only show what it would give up.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// List the subscriptions.
     List {
@@ -189,6 +199,9 @@ enum Action {
     Delete {
         /// The subscription's name.
         name: GroupName,
+        /// Only show what it would give up.
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 
@@ -198,6 +211,7 @@ pub(crate) async fn run(
     target: &Target,
     output: Output,
 ) -> Result<(), Failure> {
+    target.confirm_node(URL_HINT).await?;
     let client = target.client()?;
     match args.action {
         Action::Create {
@@ -226,10 +240,18 @@ pub(crate) async fn run(
             no_filter,
             no_headers,
             settings,
+            force,
+            dry_run,
         } => {
             let mut patch = settings.patch(endpoint, topics)?;
             patch.filter = patch.filter.or(no_filter.then(Default::default));
             patch.headers = patch.headers.or(no_headers.then(Default::default));
+            if dry_run {
+                return Change::new(DryRunAction::Put, "subscription", &name)
+                    .with(&patch)?
+                    .print(&client, output)
+                    .await;
+            }
             let is_whole = patch.url.is_some() && patch.topics.is_some();
             match client.subscription(&name).await {
                 Err(error) if is_whole && error.code() == Some(Code::GroupNotFound) => {
@@ -239,7 +261,15 @@ pub(crate) async fn run(
                 }
                 found => found.map_err(failure)?,
             };
-            let changed = client.put_subscription(&name, &patch).await?;
+            // `--no-filter` asks for the loss of the conditions, but not for that of a topic.
+            let may_force = force || (no_filter && patch.topics.is_none());
+            // A node of version 0.8.0 needs no force, and would refuse it.
+            let changed = match client.put_subscription(&name, &patch).await {
+                Err(error) if may_force && error.code() == Some(Code::Conflict) => {
+                    client.force_put_subscription(&name, &patch).await?
+                }
+                changed => changed?,
+            };
             output.one(&changed, || tables::describe(&changed))
         }
         Action::List { state } => {
@@ -332,7 +362,12 @@ pub(crate) async fn run(
             let of_subscription = client.subscription_messages(&name);
             messages::redrive(&of_subscription, &letters, limit, failure, output).await
         }
-        Action::Delete { name } => {
+        Action::Delete { name, dry_run } => {
+            if dry_run {
+                return Change::deletion("subscription", &name)
+                    .print(&client, output)
+                    .await;
+            }
             client.delete_subscription(&name).await.map_err(failure)?;
             output.one(&json!({"deleted": name}), || {
                 format!("subscription {name} deleted")

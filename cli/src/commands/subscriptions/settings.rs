@@ -14,8 +14,8 @@ use crate::input::prompt;
 
 #[derive(Debug, Args)]
 pub(super) struct Settings {
-    /// Start position in topics that are new to the subscription: earliest (the default), latest, or a time
-    /// (2026-01-31, RFC 3339, -1h, timestamp:MILLISECONDS).
+    /// Start position in topics that are new to the subscription: latest, earliest, or a time (2026-01-31,
+    /// RFC 3339, -1h, timestamp:MILLISECONDS). Required if such a topic has records.
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     start: Option<String>,
     /// Only records of this event type; may be repeated. Replaces the current event types, and keeps the filter.
@@ -72,7 +72,7 @@ pub(super) struct Settings {
     /// Pause the subscription when its endpoint has been down for this long. Default: never.
     #[arg(long, value_name = "DURATION|never")]
     pause_after: Option<String>,
-    /// Keep a record's webhook-id when it is replayed, resent or redriven. Default: false.
+    /// Keep a record's webhook-id when it is replayed, resent or redriven. Default: true.
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     stable_ids: Option<bool>,
     /// Retry backoff after the first failed delivery; doubles with each further one. Default: 1s.
@@ -166,7 +166,7 @@ fn headers(options: &[String]) -> Result<BTreeMap<String, Secret>, Failure> {
             add(option, "a --header")?;
             continue;
         };
-        let text = pilgrimage::text_file::read(path.as_ref());
+        let text = pilgrimage_core::text_file::read(path.as_ref());
         let text = text.map_err(|error| Failure::usage(format!("read {path}: {error}")))?;
         for (number, line) in (1..).zip(text.lines()) {
             if !line.trim().is_empty() {

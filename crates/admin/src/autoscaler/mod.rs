@@ -22,10 +22,9 @@ pub use state::{Leaving, Phase, State, Step};
 use std::sync::Arc;
 
 use self::readings::Readings;
-use super::{Admin, ClusterError, Finding, Severity};
+use super::{Admin, ClusterError, Finding, Severity, health};
 use pilgrimage_api::v1::{
-    Autoscaler, AutoscalerFailure, AutoscalerFailureFields, AutoscalerFields, AutoscalerHistory,
-    AutoscalerHistoryFields, AutoscalerPolicy, AutoscalerStep, AutoscalerStepFields,
+    Autoscaler, AutoscalerFailure, AutoscalerHistory, AutoscalerPolicy, AutoscalerStep,
 };
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::Code;
@@ -39,7 +38,7 @@ pub struct Autoscaling {
 }
 
 impl Autoscaling {
-    #[doc(hidden)]
+    /// The autoscaler of this node, which is not running yet.
     pub fn new(node: &Arc<Node>, admin: &Arc<Admin>) -> Arc<Self> {
         Arc::new(Self {
             node: node.clone(),
@@ -77,7 +76,7 @@ impl Autoscaling {
     /// Load and size of the cluster over about the last hour.
     pub fn autoscaler_history(&self) -> AutoscalerHistory {
         let points = self.admin.readings.history().into();
-        AutoscalerHistory::from(AutoscalerHistoryFields { points })
+        AutoscalerHistory { points }
     }
 
     /// The nodes that stay, and the one that `step` removes.
@@ -102,30 +101,26 @@ impl Autoscaling {
             (None, None) if state.policy.enabled => (nodes, "no measurement yet".into()),
             (None, None) => (nodes, "the autoscaler is disabled".into()),
         };
-        Autoscaler::from(AutoscalerFields {
+        Autoscaler {
             policy: state.policy,
             load: reading.as_ref().map(|reading| reading.point.load),
             provider: reading.map(|reading| reading.provider),
             nodes,
             desired,
             reason,
-            step: state.step.map(|step| {
-                AutoscalerStep::from(AutoscalerStepFields {
-                    phase: step.phase.name().to_owned(),
-                    node: step.phase.leaving().map(|node| node.name.to_string()),
-                    to: step.to,
-                    since: step.since.rfc3339(),
-                })
+            step: state.step.map(|step| AutoscalerStep {
+                phase: step.phase.name().to_owned(),
+                node: step.phase.leaving().map(|node| node.name.to_string()),
+                to: step.to,
+                since: step.since.rfc3339(),
             }),
-            failure: state.failure.map(|failure| {
-                AutoscalerFailure::from(AutoscalerFailureFields {
-                    message: failure.message,
-                    attempts: failure.attempts,
-                    retry_at: failure.retry_at.rfc3339(),
-                })
+            failure: state.failure.map(|failure| AutoscalerFailure {
+                message: failure.message,
+                attempts: failure.attempts,
+                retry_at: failure.retry_at.rfc3339(),
             }),
             decisions: state.decisions,
-        })
+        }
     }
 }
 
@@ -136,11 +131,9 @@ pub(super) fn findings(node: &Node, readings: &Readings) -> Vec<Finding> {
     };
     let leaving = state.step.as_ref().and_then(|step| step.phase.leaving());
     let finding = |severity, text, hint| Finding {
-        severity,
-        text,
         hint,
         node: leaving.map(|node| node.name.to_string()),
-        topic: None,
+        ..health::finding(severity, text)
     };
     let failed = state.failure.as_ref().map(|failure| {
         let text = format!("the autoscaler failed: {}", failure.message);

@@ -9,9 +9,7 @@ use tokio::time::Instant;
 use super::control::{Autoscaler, POLL_INTERVAL, wait_for};
 use super::{Leaving, Phase, Reading, State, Step};
 use crate::ClusterError;
-use pilgrimage_api::v1::{
-    AutoscalerLoad, AutoscalerLoadFields, AutoscalerPoint, AutoscalerPointFields,
-};
+use pilgrimage_api::v1::{AutoscalerLoad, AutoscalerPoint};
 use pilgrimage_core::scaling::{Decision, Growth, Hold, Millis, Policy, Sample, Trend};
 use pilgrimage_core::types::{Timestamp, TopicPatch};
 
@@ -259,18 +257,18 @@ impl Autoscaler {
 
     fn reading(&self, state: &State, sample: &Sample, decision: Decision) -> Reading {
         Reading {
-            point: AutoscalerPoint::from(AutoscalerPointFields {
+            point: AutoscalerPoint {
                 at: self.autoscaling.wall_clock().rfc3339(),
                 nodes: self.autoscaling.node_count(state.step.as_ref()),
                 desired: decision.desired,
-                load: AutoscalerLoad::from(AutoscalerLoadFields {
+                load: AutoscalerLoad {
                     cpu: sample.mean(|node| node.cpu),
                     bytes_in_per_second: sample.mean(|node| node.bytes_in).round(),
                     disk: sample.disk_share(),
                     reporting: sample.loads.len() as u32,
-                }),
+                },
                 target: state.policy.target,
-            }),
+            },
             provider: self.provider.name().to_owned(),
             reason: decision.reason,
             is_stuck: matches!(decision.hold, Some(Hold::AtMaximum | Hold::Futile)),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Autoscaling;
 use crate::ClusterError;
-use pilgrimage_api::v1::{AutoscalerDecision, AutoscalerDecisionFields, AutoscalerPolicy};
+use pilgrimage_api::v1::{AutoscalerDecision, AutoscalerPolicy};
 use pilgrimage_core::scaling::Policy;
 use pilgrimage_core::telemetry;
 use pilgrimage_core::types::{
@@ -113,13 +113,13 @@ impl State {
     }
 
     pub fn log(&mut self, at: Timestamp, action: &str, (from, to): (u32, u32), why: &str) {
-        let decision = AutoscalerDecision::from(AutoscalerDecisionFields {
+        let decision = AutoscalerDecision {
             at: at.rfc3339(),
             action: action.to_owned(),
             from,
             to,
             reason: why.to_owned(),
-        });
+        };
         self.decisions.insert(0, decision);
         self.decisions.truncate(MAX_DECISIONS);
     }

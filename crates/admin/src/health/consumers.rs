@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::text::span;
-use super::{Classified, Finding, Severity, finding};
+use super::{Finding, Severity, finding};
 use pilgrimage_api::v1::FindingKind;
 use pilgrimage_core::health::{ConsumerHealth, ConsumerKind, ConsumerProblem, HealthState};
 
@@ -14,13 +14,12 @@ const NAMED_ENDPOINTS: usize = 3;
 const ENDPOINTS_HINT: &str = "see `pilgrimage subscription list --state probing` and `--state paused`, or GET \
     /v1/consumer-health; their undelivered records can keep topics above their retention";
 
-pub(crate) fn findings(all: Vec<ConsumerHealth>) -> Vec<Classified> {
+pub(crate) fn findings(all: Vec<ConsumerHealth>) -> Vec<Finding> {
     let (mut others, mut of_endpoints, mut names) = (Vec::new(), Vec::new(), BTreeSet::new());
     for health in all {
         for problem in health.problems {
             let consumer = (health.kind, health.name.clone());
-            // An impending loss is never folded.
-            if problem.endpoint && !problem.risks_records() {
+            if problem.endpoint {
                 names.insert(health.name.clone());
                 of_endpoints.push((consumer, problem));
             } else {
@@ -45,12 +44,13 @@ pub(crate) fn findings(all: Vec<ConsumerHealth>) -> Vec<Classified> {
         );
         let folded = Finding {
             hint: Some(ENDPOINTS_HINT.to_owned()),
-            ..finding(worst.finding.severity, text)
+            kind: FindingKind::Endpoint,
+            ..finding(worst.severity, text)
         };
-        of_endpoints = vec![Classified::new(FindingKind::Endpoint, folded)];
+        of_endpoints = vec![folded];
     }
     found.extend(of_endpoints);
-    found.sort_by_key(|it| it.finding.severity);
+    found.sort_by_key(|it| it.severity);
     found
 }
 
@@ -58,16 +58,14 @@ pub(crate) fn findings(all: Vec<ConsumerHealth>) -> Vec<Classified> {
 fn named(
     problems: Vec<((ConsumerKind, String), ConsumerProblem)>,
     rest: FindingKind,
-) -> Vec<Classified> {
+) -> Vec<Finding> {
     let mut found = Vec::new();
     for (consumer, problem) in problems {
         let severity = match problem.state {
             // Other findings cover these, and a Kafka group without a commit is usually just idle.
             HealthState::Full | HealthState::Unknown => continue,
             // These are often intended.
-            HealthState::Paused | HealthState::NoConsumers if !problem.risks_records() => {
-                Severity::Notice
-            }
+            HealthState::Paused | HealthState::NoConsumers => Severity::Notice,
             _ => Severity::Warning,
         };
         let text = format!(
@@ -82,16 +80,14 @@ fn named(
             ),
             false => (FindingKind::Consumer, ""),
         };
-        found.push(Classified {
-            finding: Finding {
-                hint: Some(format!("{cause}{}", problem.hint)),
-                ..finding(severity, text)
-            },
+        found.push(Finding {
+            hint: Some(format!("{cause}{}", problem.hint)),
             kind,
             consumer: Some(consumer),
+            ..finding(severity, text)
         });
     }
-    found.sort_by_key(|it| it.finding.severity);
+    found.sort_by_key(|it| it.severity);
     if let [next, _, ..] = found.get(NAMED..).unwrap_or_default() {
         let text = format!(
             "GET /v1/consumer-health lists {} more problems",
@@ -102,9 +98,10 @@ fn named(
             .any(|it| matches!(it.consumer, Some((ConsumerKind::Source, _))));
         let more = Finding {
             hint: has_source.then(|| "add ?kind=source for those of sources".to_owned()),
-            ..finding(next.finding.severity, text)
+            kind: rest,
+            ..finding(next.severity, text)
         };
-        found[NAMED] = Classified::new(rest, more);
+        found[NAMED] = more;
         found.truncate(NAMED + 1);
     }
     found
@@ -118,22 +115,20 @@ mod tests {
 
     #[test]
     fn many_failing_endpoints_are_one_finding_and_hide_no_other() {
-        let sample = |name: &str, state, is_held_by_endpoint, kept_for_ms| {
+        let sample = |name: &str, state, is_held_by_endpoint| {
             let sample = Sample {
                 states: vec![state],
                 is_held_by_endpoint,
-                kept_for_ms,
                 ..Sample::default()
             };
             let name: GroupName = name.parse().unwrap();
             (ConsumerKind::Subscription, name, sample)
         };
         let mut all = vec![
-            sample("expiring", HealthState::Paused, true, Some(0)),
-            sample("gone", HealthState::Paused, true, None),
-            sample("unowned", HealthState::Paused, false, None),
+            sample("gone", HealthState::Paused, true),
+            sample("unowned", HealthState::Paused, false),
         ];
-        all.extend((0..50).map(|it| sample(&format!("c{it}"), HealthState::Failing, true, None)));
+        all.extend((0..50).map(|it| sample(&format!("c{it}"), HealthState::Failing, true)));
         let reports = Vec::from_iter(Monitor::default().observe(all, 0).report(0));
         assert!(
             reports
@@ -142,7 +137,6 @@ mod tests {
         );
         let found = findings(reports);
         let expected = [
-            (Severity::Warning, "subscription expiring is paused"),
             (Severity::Warning, "51 subscriptions have failing endpoints"),
             (Severity::Notice, "subscription unowned is paused"),
         ];
@@ -150,16 +144,15 @@ mod tests {
         assert_eq!(
             Vec::from_iter(found.iter().map(|it| (it.kind, it.consumer.clone()))),
             [
-                (FindingKind::Endpoint, about("expiring")),
                 (FindingKind::Endpoint, None),
                 (FindingKind::Consumer, about("unowned"))
             ]
         );
         for (it, (severity, start)) in found.iter().zip(expected) {
             assert!(
-                it.finding.severity == severity && it.finding.text.starts_with(start),
+                it.severity == severity && it.text.starts_with(start),
                 "{}",
-                it.finding.text
+                it.text
             );
         }
     }

@@ -1,6 +1,5 @@
 //! Turns the cluster's state into findings for operators. Pure.
 
-mod classified;
 pub(super) mod consumers;
 mod damage;
 pub(super) mod incomplete_restore;
@@ -18,11 +17,11 @@ pub(super) mod transactions;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(super) use self::classified::Classified;
 use self::text::{alternatives, list, one_topic, partitions, plural, some, span, verb};
 use super::report::NodeReport;
 use super::{ClusterStatus, NodeDescription};
 use pilgrimage_api::v1::FindingKind;
+use pilgrimage_core::health::ConsumerKind;
 use pilgrimage_core::types::{NodeId, PartitionRecord, TopicName, TopicPartition};
 use pilgrimage_metadata::{NodeStatus, Successor};
 
@@ -35,6 +34,17 @@ pub enum Severity {
     Warning,
     /// Good to know; nothing is in danger.
     Notice,
+}
+
+impl Severity {
+    /// Its name in the HTTP API.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+            Self::Notice => "notice",
+        }
+    }
 }
 
 /// One thing that is wrong.
@@ -50,6 +60,15 @@ pub struct Finding {
     pub node: Option<String>,
     /// The topic that it is about, if it is about one.
     pub topic: Option<TopicName>,
+    /// What it is about.
+    pub kind: FindingKind,
+    /// The group, queue, subscription, schedule or source that it is about, if it is about one.
+    pub consumer: Option<(ConsumerKind, String)>,
+}
+
+/// Gives the findings of one check their kind.
+pub(super) fn of_kind(kind: FindingKind, found: Vec<Finding>) -> impl Iterator<Item = Finding> {
+    found.into_iter().map(move |it| Finding { kind, ..it })
 }
 
 /// A partition that is not as it should be, or has a copy on a node that gives everything away.
@@ -69,7 +88,7 @@ pub(super) struct Ailing {
 
 /// What is wrong, the worst first. `ailing` are the partitions that are not as they should be, that
 /// are being moved, or that shall be.
-pub(super) fn findings(status: &ClusterStatus, ailing: &[Ailing]) -> Vec<Classified> {
+pub(super) fn findings(status: &ClusterStatus, ailing: &[Ailing]) -> Vec<Finding> {
     let judge = Judge {
         status,
         ailing,
@@ -83,7 +102,7 @@ pub(super) fn findings(status: &ClusterStatus, ailing: &[Ailing]) -> Vec<Classif
     let mut add = |kind, find: &dyn Fn(&mut Vec<Finding>)| {
         let mut found = Vec::new();
         find(&mut found);
-        all.extend(found.into_iter().map(|it| Classified::new(kind, it)));
+        all.extend(of_kind(kind, found));
     };
     add(FindingKind::Metadata, &|found| judge.metadata(found));
     add(FindingKind::Leaderless, &|found| judge.leaderless(found));
@@ -98,7 +117,7 @@ pub(super) fn findings(status: &ClusterStatus, ailing: &[Ailing]) -> Vec<Classif
     add(FindingKind::Replicas, &|found| judge.few_copies(found));
     add(FindingKind::Replicas, &|found| judge.growing(found));
     add(FindingKind::Versions, &|found| judge.versions(found));
-    all.sort_by_key(|it| it.finding.severity);
+    all.sort_by_key(|it| it.severity);
     all
 }
 
@@ -584,13 +603,16 @@ impl Judge<'_> {
     }
 }
 
-fn finding(severity: Severity, text: String) -> Finding {
+/// Its kind is unknown until [`of_kind`] sets it.
+pub(super) fn finding(severity: Severity, text: String) -> Finding {
     Finding {
         severity,
         text,
         hint: None,
         node: None,
         topic: None,
+        kind: FindingKind::Unknown,
+        consumer: None,
     }
 }
 

@@ -56,7 +56,7 @@ fn uploads(store: &ObjectStoreStatus, age: Option<Duration>) -> Option<Finding> 
     } else if !store.in_use {
         (
             warning(format!("the object store {url} is not in use yet{cause}")),
-            "start every node with the same --object-store; after an upgrade, run pilgrimage cluster finalize",
+            "start every node with the same --object-store",
         )
     } else if let Some(age) = age.filter(|age| limit < *age) {
         (

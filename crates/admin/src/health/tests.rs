@@ -11,9 +11,10 @@ use pilgrimage_core::types::{Incarnation, LeaderEpoch, Offset, Partition, Replic
 use pilgrimage_metadata::NodeEntry;
 use pilgrimage_node::replica::{DamageState, DamagedRange};
 
+/// The findings without their kinds.
 fn findings(status: &ClusterStatus, ailing: &[Ailing]) -> Vec<Finding> {
     let all = super::findings(status, ailing);
-    all.into_iter().map(|it| it.finding).collect()
+    of_kind(FindingKind::Unknown, all).collect()
 }
 
 const NAMES: [&str; 4] = ["one", "two", "three", "four"];

@@ -3,15 +3,12 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::fields::{Fields, macro_rules_derive};
 pub use pilgrimage_core::auth::{AclOperation, AclResource, AclRule, AuthMethod, Effect, Quota};
 use pilgrimage_core::types::Secret;
 
 /// The body of `POST /v1/login`.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct Login {
     /// The user's name.
     pub username: String,
@@ -21,8 +18,6 @@ pub struct Login {
 
 /// A login session.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct Session {
     /// The token, for `Authorization: Bearer`.
     pub token: Secret,
@@ -32,8 +27,6 @@ pub struct Session {
 
 /// How a user can log in, besides with a password.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct LoginMethods {
     /// Whether the node offers single sign-on at its OIDC provider.
     pub oidc: bool,
@@ -50,8 +43,6 @@ pub struct OidcLogin {
 
 /// A single sign-on that has started. The node remembers nothing of it.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct OidcRedirect {
     /// The provider's login page.
     pub url: String,
@@ -76,8 +67,6 @@ pub struct OidcCallback {
 
 /// The caller's identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct Identity {
     /// The user's name; `oidc:NAME` for an OIDC token; `anonymous` on a node without authentication.
     pub name: String,
@@ -98,8 +87,6 @@ pub struct Identity {
 
 /// What the caller may do. A request is allowed if a rule allows it and none denies it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct Permissions {
     /// The caller's built-in roles, written as ACLs, and the ACLs that apply to the caller.
     pub rules: Vec<AclRule>,
@@ -111,8 +98,6 @@ pub struct Permissions {
 /// The body of `POST /v1/password`.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct PasswordChange {
     /// The caller's present password.
     pub current_password: Secret,
@@ -162,8 +147,6 @@ impl UserPatch {
 
 /// A user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct User {
     /// The name: 1 to 128 letters, digits and `. _ - @ +`.
     pub name: String,
@@ -179,8 +162,6 @@ pub struct User {
 
 /// All users, by name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct UserList {
     /// The users.
     pub users: Vec<User>,
@@ -198,7 +179,7 @@ pub struct NewApiKey {
     /// How long the key is valid, such as `90d`. Without it the key does not expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_in: Option<String>,
-    /// Creates an access key, which only signs SQS requests. Needs cluster level 4.
+    /// Creates an access key, which only signs SQS requests.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub access_key: bool,
 }
@@ -230,8 +211,6 @@ pub struct ApiKeyRotation {
 
 /// An API key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct ApiKey {
     /// The key's public id.
     pub id: String,
@@ -296,8 +275,6 @@ impl ApiKey {
 
 /// All API keys, by id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct ApiKeyList {
     /// The keys, without their secrets.
     pub api_keys: Vec<ApiKey>,
@@ -305,8 +282,6 @@ pub struct ApiKeyList {
 
 /// A stored ACL.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct Acl {
     /// The ACL's id. Equal rules have the same id.
     pub id: String,
@@ -320,8 +295,6 @@ pub struct Acl {
 
 /// All ACLs, by principal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct AclList {
     /// The ACLs.
     pub acls: Vec<Acl>,

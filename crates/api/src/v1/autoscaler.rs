@@ -1,6 +1,5 @@
 //! The autoscaler: its policy, what it measures, and what it has decided.
 
-use crate::fields::{Fields, macro_rules_derive};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -87,8 +86,6 @@ fn bytes<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Er
 
 /// The state of the autoscaler.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct Autoscaler {
     /// The policy in force.
     pub policy: AutoscalerPolicy,
@@ -112,8 +109,6 @@ pub struct Autoscaler {
 
 /// The mean load of the nodes that reported, in the units of the targets.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct AutoscalerLoad {
     /// Used share of a node's cores.
     pub cpu: f64,
@@ -127,8 +122,6 @@ pub struct AutoscalerLoad {
 
 /// A change of the cluster's size that has begun.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct AutoscalerStep {
     /// `starting` (new nodes), `draining`, `stopping`, or `cancelling` (the drained node stays).
     pub phase: String,
@@ -142,8 +135,6 @@ pub struct AutoscalerStep {
 
 /// A failed attempt to change the cluster's size.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct AutoscalerFailure {
     /// What went wrong.
     pub message: String,
@@ -155,8 +146,6 @@ pub struct AutoscalerFailure {
 
 /// One entry of the autoscaler's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct AutoscalerDecision {
     /// When it was made (RFC 3339).
     pub at: String,
@@ -173,8 +162,6 @@ pub struct AutoscalerDecision {
 
 /// Load and size of the cluster over time.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct AutoscalerHistory {
     /// Up to 720 points, oldest first, about five seconds apart while the autoscaler is enabled.
     pub points: Vec<AutoscalerPoint>,
@@ -182,8 +169,6 @@ pub struct AutoscalerHistory {
 
 /// Load and size of the cluster at one time.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct AutoscalerPoint {
     /// When it was measured (RFC 3339).
     pub at: String,
@@ -200,8 +185,6 @@ pub struct AutoscalerPoint {
 /// How far the autoscaler may grow a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct TopicAutoscaling {
     /// Most partitions; `null` = the autoscaler adds none. Adding partitions changes the partition of most keys.
     #[schema(minimum = 1, maximum = 10_000)]

@@ -1,7 +1,12 @@
 //! The cluster: its nodes, who leads what, and what is wrong.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+use super::FindingKind;
+use pilgrimage_core::health::ConsumerKind;
 
 /// The cluster, as seen by the responding node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -43,6 +48,15 @@ pub struct Finding {
     /// The affected topic, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
+    /// What it is about.
+    #[serde(default)]
+    pub kind: FindingKind,
+    /// The kind of `consumer`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consumer_kind: Option<ConsumerKind>,
+    /// The name of the affected group, queue, subscription, schedule or source, if there is a single one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consumer: Option<String>,
 }
 
 /// The nodes of the cluster.
@@ -98,6 +112,13 @@ pub struct ClusterNode {
     pub under_replicated: u64,
     /// The node's own status report; `null` if it did not respond.
     pub report: Option<NodeReport>,
+    /// The `HOST:PORT` that is advertised to Kafka clients; absent without that listener.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub kafka_address: Option<String>,
+    /// The advertised `HOST:PORT` of each named Kafka listener; absent without any.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub kafka_listeners: BTreeMap<String, String>,
 }
 
 /// A node's own status report.

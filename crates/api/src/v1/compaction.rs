@@ -3,39 +3,10 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{TierSettings, Topic};
-use crate::fields::{Fields, macro_rules_derive};
 pub use pilgrimage_core::types::{CleanupPatch, CleanupPolicy, CleanupSettings};
-
-/// A topic with all its settings, as `GET /v1/topics/{topic}` returns it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
-pub struct TopicDetails {
-    /// The topic and its other settings.
-    #[serde(flatten)]
-    pub topic: Topic,
-    /// Its cleanup settings.
-    #[serde(flatten)]
-    pub cleanup: CleanupSettings,
-    /// Its settings for the object store.
-    #[serde(flatten)]
-    pub tier: TierSettings,
-    /// Bytes on the leaders' disks, over all partitions; only for a tiered topic.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub local_bytes: Option<u64>,
-    /// Bytes in the object store, over all partitions.
-    #[serde(default)]
-    pub remote_bytes: u64,
-    /// What compaction has done; only in the response to `GET`, for a compacted topic.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub compaction: Option<CompactionStatus>,
-}
 
 /// What compaction has done to the leaders' replicas of a topic. Only in `GET` of one compacted topic.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct CompactionStatus {
     /// Bytes removed by all runs.
     pub saved_bytes: u64,
@@ -51,8 +22,6 @@ pub struct CompactionStatus {
 
 /// The result of compacting a topic on request, measured on the leaders.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct Compacted {
     /// Bytes removed during this request.
     pub saved_bytes: u64,
@@ -66,8 +35,6 @@ pub struct Compacted {
 
 /// The result of compacting one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct CompactedPartition {
     /// The partition's index.
     pub partition: u32,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use crate::fields::{Fields, macro_rules_derive};
+use super::Loss;
 use pilgrimage_core::types::Code;
 
 /// The body of `POST /v1/dry-run`.
@@ -27,7 +27,8 @@ impl DryRun {
     }
 }
 
-/// What a dry run tries. `put` creates or changes, and `compare` checks the values that no description shows.
+/// What a dry run tries. `put` creates or changes, and `compare` checks the values that no description shows. `trim` and
+/// `recover` apply to a topic, `reset` to a group or a queue, and `drain` and `replace` to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -38,6 +39,16 @@ pub enum DryRunAction {
     Delete,
     /// Compares the values that no description shows.
     Compare,
+    /// Deletes the records of a topic's `partition` that are `before` an offset.
+    Trim,
+    /// Brings a topic's lost partitions back.
+    Recover,
+    /// Moves a group or a queue.
+    Reset,
+    /// Drains a node.
+    Drain,
+    /// Replaces a node.
+    Replace,
 }
 
 /// An action on one object.
@@ -47,12 +58,13 @@ pub enum DryRunAction {
 pub struct DryRunStep {
     /// What to try.
     pub action: DryRunAction,
-    /// One of `schema`, `topic`, `user`, `acl`, `queue`, `subscription`, `schedule` and `source`.
+    /// One of `schema`, `topic`, `user`, `api_key`, `acl`, `group`, `queue`, `subscription`, `schedule`, `source` and `node`.
     pub kind: String,
-    /// The object's name. An ACL is deleted by its id, and a new one may have any name.
+    /// The object's name. An API key or an ACL is deleted by its id, and a new ACL may have any name.
     pub name: String,
     /// The body that the object's own route takes. A topic may also have `schema` and `autoscaling`. A schema has
-    /// the subject's `config`, the numbers of its `delete_versions`, and the `versions` to register.
+    /// the subject's `config`, the numbers of its `delete_versions`, and the `versions` to register. A trim has `partition`
+    /// and `before`, and the deletion of a group may have a `topic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
     pub settings: Option<Box<RawValue>>,
@@ -84,6 +96,12 @@ pub struct DryRunResult {
     /// Present if the cluster would refuse the step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<DryRunRefusal>,
+    /// What the step would give up. Nodes up to version 0.8.0 leave it out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<Loss>,
+    /// Give it to the real request as `if_preview`, which is then refused if it would give up more than `losses`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preview: Option<String>,
     /// For `put`: the missing topics that would be created with default settings.
     pub creates_topics: Vec<String>,
     /// For `compare`: those of `url`, `headers`, `password`, `secrets` and `tiered` that were given and are not as stored.
@@ -97,8 +115,6 @@ pub struct DryRunResult {
 
 /// Why the cluster would refuse a step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct DryRunRefusal {
     /// The kind of error.
     pub code: Code,
@@ -110,6 +126,9 @@ pub struct DryRunRefusal {
     /// Where the cause lies. Nodes up to version 0.6.0 leave it out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<RefusalCause>,
+    /// Whether `force` overcomes it. The result then has the `losses` and the `preview` of the forced step.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_force: bool,
 }
 
 /// Where the cause of a refusal lies: `request` if the step is invalid in itself, or `cluster` if the refusal depends

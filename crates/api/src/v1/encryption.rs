@@ -1,13 +1,10 @@
 //! Encryption at rest.
 
-use crate::fields::{Fields, macro_rules_derive};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// The cluster's encryption at rest. Master keys are named by ids, which are no secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct Encryption {
     /// Whether new records are encrypted.
     pub enabled: bool,
@@ -21,8 +18,6 @@ pub struct Encryption {
 
 /// The master keys that a node has loaded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct NodeMasterKeys {
     /// The node's name.
     pub node: String,
@@ -32,8 +27,6 @@ pub struct NodeMasterKeys {
 
 /// What is encrypted of a topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct TopicEncryption {
     /// Whether new records are encrypted.
     pub enabled: bool,
@@ -45,8 +38,6 @@ pub struct TopicEncryption {
 
 /// What is encrypted in the leader's replica of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct PartitionEncryption {
     /// The partition's index.
     pub partition: u32,
@@ -58,8 +49,6 @@ pub struct PartitionEncryption {
 
 /// The result of a rotation of data keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct RotatedKeys {
     /// The number of topics that have a new data key.
     pub topics: u64,
@@ -67,8 +56,6 @@ pub struct RotatedKeys {
 
 /// The result of a replacement of the master key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct RewrappedKeys {
     /// The only master key that the cluster needs from now on.
     pub master_key: String,

@@ -3,12 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::fields::{Fields, macro_rules_derive};
-
 /// The keys with the most waiting messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct KeyBacklogs {
     /// Up to 100 keys, the longest backlog first.
     pub keys: Vec<KeyBacklog>,
@@ -18,8 +14,6 @@ pub struct KeyBacklogs {
 
 /// The unfinished messages of one key, or those without a known key. Delayed messages are not counted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct KeyBacklog {
     /// The key as text, if it is valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,55 +1,7 @@
-//! Health findings with their kinds. The released types that hold findings cannot carry them.
+//! The kinds of health findings.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
-
-use super::{ClusterNodeDetails, Finding, PartitionCounts, ReplicaMove};
-use crate::fields::{Fields, macro_rules_derive};
-use pilgrimage_core::health::ConsumerKind;
-
-/// All that `GET /v1/cluster` returns: [`ClusterDetails`](super::ClusterDetails) whose findings have their kinds.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
-pub struct ClusterReport {
-    /// The cluster's id.
-    pub cluster_id: String,
-    /// The responding node.
-    pub node: String,
-    /// The controller; none while there is none.
-    pub controller: Option<String>,
-    /// The controller term.
-    pub term: u64,
-    /// Metadata changes that the responding node has applied.
-    pub applied: u64,
-    /// All nodes, including offline ones.
-    pub nodes: Vec<ClusterNodeDetails>,
-    /// Partition counts.
-    pub partitions: PartitionCounts,
-    /// Partitions that are being reassigned.
-    pub moves: Vec<ReplicaMove>,
-    /// Health findings, the most severe first.
-    pub findings: Vec<FindingDetails>,
-}
-
-/// A health finding, with all its fields.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
-pub struct FindingDetails {
-    /// The other fields.
-    #[serde(flatten)]
-    pub finding: Finding,
-    /// What it is about.
-    #[serde(default)]
-    pub kind: FindingKind,
-    /// The kind of `consumer`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub consumer_kind: Option<ConsumerKind>,
-    /// The name of the affected group, queue, subscription, schedule or source, if there is a single one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub consumer: Option<String>,
-}
 
 /// What a health finding is about. Later versions may add kinds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -8,7 +8,6 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::{Message, MessageState, NewRecord, Problem};
-use crate::fields::{Fields, macro_rules_derive};
 use pilgrimage_core::types::TopicName;
 
 /// What follows a queue's name in that of the topic of its progress and results.
@@ -123,8 +122,6 @@ fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, 
 
 /// A job. The fields that do not apply are absent.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct Job {
     /// `TOPIC:PARTITION:OFFSET:TIMESTAMP` of its record.
     #[schema(value_type = String)]
@@ -159,6 +156,9 @@ pub struct Job {
     )]
     #[schema(value_type = Value, required = false)]
     pub result: Option<Box<RawValue>>,
+    /// Why it is `done` without a result, although its handler has returned one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result_error: Option<String>,
     /// Why its latest failure failed. After a failover, only dead jobs have it until they fail again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
@@ -240,8 +240,6 @@ impl FromStr for JobFilter {
 
 /// Jobs of a queue. A page may be short or empty although there are more.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct JobList {
     /// The newest first. A list without a state or a key is ordered by topic, partition and offset.
     pub jobs: Vec<Job>,
@@ -252,9 +250,7 @@ pub struct JobList {
 
 /// What a worker reports while it runs a job.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct JobProgress {
     /// The token of its delivery.
     pub token: String,
@@ -265,31 +261,43 @@ pub struct JobProgress {
 
 /// The result with which a worker finishes a job.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct JobResult {
     /// The token of its delivery.
     pub token: String,
-    /// Any JSON value that fits into a record of the results' topic.
-    #[schema(value_type = Value)]
-    pub value: Box<RawValue>,
+    /// Any JSON value that fits into a record of the results' topic. Send either this or `error`.
+    #[serde(
+        default,
+        deserialize_with = "present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schema(value_type = Value, required = false)]
+    pub value: Option<Box<RawValue>>,
+    /// Why the job has no result, although it is done. Its first 1,024 bytes become `result_error`. From cluster level 10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 /// The result with which an acknowledgement finishes a job.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct JobCompletion {
     /// The token of its delivery.
     pub token: String,
     /// The job's id.
     #[schema(value_type = String)]
     pub id: JobId,
-    /// Any JSON value that fits into a record of the results' topic.
-    #[schema(value_type = Value)]
-    pub value: Box<RawValue>,
+    /// Any JSON value that fits into a record of the results' topic. Send either this or `error`.
+    #[serde(
+        default,
+        deserialize_with = "present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schema(value_type = Value, required = false)]
+    pub value: Option<Box<RawValue>>,
+    /// Why the job has no result, although it is done. Its first 1,024 bytes become `result_error`. From cluster level 10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
     /// False if this delivery has reported no progress, which lets the job's callers have it sooner; absent = true.
     #[serde(default = "yes")]
     #[schema(required = false)]
@@ -301,9 +309,7 @@ fn yes() -> bool {
 }
 
 /// A result that is not stored. Its job is still locked.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RefusedResult {
     /// The token of its delivery.
     pub token: String,

@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::fields::{Fields, macro_rules_derive};
-
 /// How far a Kafka transaction is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -22,8 +20,6 @@ pub enum KafkaTransactionState {
 
 /// A Kafka transaction that is not complete. In each partition, readers wait in front of its first record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct KafkaTransaction {
     /// The producer's `transactional.id`.
     pub id: String,
@@ -41,8 +37,6 @@ pub struct KafkaTransaction {
 
 /// The Kafka transactions that are not complete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct KafkaTransactionList {
     /// The oldest comes first.
     pub transactions: Vec<KafkaTransaction>,
@@ -52,9 +46,7 @@ pub struct KafkaTransactionList {
 
 /// The body of `POST /v1/kafka/transactions/abort`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct AbortKafkaTransaction {
     /// The producer's `transactional.id`.
     pub id: String,

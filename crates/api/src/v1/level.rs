@@ -1,13 +1,10 @@
 //! The cluster level, which rolling upgrades raise.
 
-use crate::fields::{Fields, macro_rules_derive};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// The cluster's level, which says what stored formats and messages its nodes use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct ClusterLevel {
     /// The level in force. A node can run any version that supports it.
     pub level: u32,
@@ -19,8 +16,6 @@ pub struct ClusterLevel {
 
 /// The cluster levels that a node's version supports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct NodeLevels {
     /// The node's name.
     pub node: String,

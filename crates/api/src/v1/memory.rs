@@ -1,22 +1,17 @@
 //! Who uses how much of each node's memory and connections.
 
-use crate::fields::{Fields, macro_rules_derive};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// The accounts of the nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct ClusterMemory {
-    /// The nodes that have responded. Until an upgrade is finalized, only the one that was asked.
+    /// The nodes that have responded.
     pub nodes: Vec<NodeMemory>,
 }
 
 /// The account of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct NodeMemory {
     /// The node's name.
     pub node: String,
@@ -32,8 +27,6 @@ pub struct NodeMemory {
 
 /// One budget of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct AccountPart {
     /// What it is for, such as `objects` or `requests`. Later versions may have other parts.
     pub name: String,
@@ -49,8 +42,6 @@ pub struct AccountPart {
 
 /// What one user holds of a budget.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct PartUser {
     /// The user's name.
     pub user: String,

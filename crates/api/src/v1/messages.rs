@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{DeliveryAttempt, Record};
-use crate::fields::{Fields, macro_rules_derive};
 
 /// A message that is due later.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -54,9 +53,7 @@ impl DeadLetterId {
 
 /// The dead letters to redrive or discard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ChosenLetters {
     /// 1 to 1,000 dead letters.
     pub letters: Vec<DeadLetterId>,
@@ -64,22 +61,7 @@ pub struct ChosenLetters {
 
 /// The result of discarding dead letters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct Discarded {
     /// Number of dead letters that were neither discarded nor redriven before.
     pub discarded: usize,
-}
-
-/// The result of a redrive, with the field that [`Redriven`](super::Redriven) cannot gain.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
-pub struct RedriveOutcome {
-    /// Number of dead letters that were sent back.
-    pub redriven: usize,
-    /// True if dead letters remain, because of `max` or because they cannot be sent now. Absent if none remain, and
-    /// after a redrive of chosen letters.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub more: bool,
 }

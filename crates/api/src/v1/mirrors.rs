@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::fields::{Fields, macro_rules_derive};
-use pilgrimage_core::types::{TopicConfigPatch, TopicPatch};
+use pilgrimage_core::types::TopicPatch;
 
 /// The media type of Kafka's record batches, in format version 2.
 pub const KAFKA_BATCHES: &str = "application/vnd.kafka.batches";
@@ -14,8 +13,6 @@ pub const KAFKA_BATCHES: &str = "application/vnd.kafka.batches";
 /// The Kafka topic that a mirror copies.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct MirrorOrigin {
     /// Kafka's id of its cluster.
     pub cluster_id: String,
@@ -35,15 +32,12 @@ impl MirrorOrigin {
 /// Creates a mirror. Of an existing one, it changes only the number of partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct NewMirror {
     /// What it copies.
     pub origin: MirrorOrigin,
     /// Settings that differ from the defaults. `timestamp_type` applies from the move on.
     #[serde(default)]
-    #[schema(value_type = TopicPatch)]
-    pub settings: TopicConfigPatch,
+    pub settings: TopicPatch,
     /// The configs that Kafka clients are shown as set on the topic, while the settings agree with them.
     #[serde(default)]
     pub kafka_configs: BTreeMap<String, String>,
@@ -51,8 +45,6 @@ pub struct NewMirror {
 
 /// A topic that is a mirror, or was one until its move.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct Mirror {
     /// The topic's name.
     pub topic: String,
@@ -71,8 +63,6 @@ pub struct Mirror {
 
 /// The topics that are or were mirrors.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct MirrorList {
     /// By name.
     pub mirrors: Vec<Mirror>,
@@ -80,8 +70,6 @@ pub struct MirrorList {
 
 /// How far one partition of a mirror is copied.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct MirrorPartition {
     /// The first offset that can be read.
     pub start: u64,
@@ -99,8 +87,6 @@ pub struct MirrorPartition {
 
 /// A record of a mirror, by which to see whether its origin still has the same one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct MirroredRecord {
     /// Its offset.
     pub offset: u64,
@@ -110,8 +96,6 @@ pub struct MirroredRecord {
 
 /// What an append to a mirror has stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct MirrorAppended {
     /// The offset at which copying continues. It is below `to` if only a part was stored.
     pub end: u64,
@@ -122,8 +106,6 @@ pub struct MirrorAppended {
 /// The offsets that a group has in the origin of a mirror.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct MovedGroup {
     /// The group's Kafka id.
     pub group: String,
@@ -134,8 +116,6 @@ pub struct MovedGroup {
 /// An offset that a group has committed at Kafka.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct MovedOffset {
     /// The partition.
     pub partition: u32,
@@ -149,8 +129,6 @@ pub struct MovedOffset {
 /// Makes a mirror an ordinary topic.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct MirrorMove {
     /// Where each partition must end; without it, the topic moves as it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -17,10 +17,12 @@ mod findings;
 mod groups;
 mod impact;
 mod jobs;
-mod kafka;
 mod kafka_transactions;
 mod lag;
 mod level;
+#[doc(hidden)]
+pub mod loss_rules;
+mod losses;
 mod memory;
 mod messages;
 mod mirrors;
@@ -60,10 +62,10 @@ pub use findings::*;
 pub use groups::*;
 pub use impact::*;
 pub use jobs::*;
-pub use kafka::*;
 pub use kafka_transactions::*;
 pub use lag::*;
 pub use level::*;
+pub use losses::*;
 pub use memory::*;
 pub use messages::*;
 pub use mirrors::*;
@@ -105,6 +107,14 @@ pub const HEADER_REDIRECT: &str = "pilgrimage-redirect";
 pub const HEADER_LEADER_EPOCH: &str = "pilgrimage-leader-epoch";
 /// Request header of a JSON list of records: how long to wait for its other partitions once one has stored its records.
 pub const HEADER_PARTIAL_WAIT: &str = "pilgrimage-partial-wait";
+/// Request header of a write: its records are jobs of this queue, and are checked as a submission is.
+pub const HEADER_QUEUE: &str = "pilgrimage-queue";
+/// Request header of a redrive in portions: `now`, or the `until` of the previous response.
+pub const HEADER_UNTIL: &str = "pilgrimage-until";
+/// Header of `/consume`. A request has [`RECEIPT_WANTED`], or the receipt that the response to such a request had.
+pub const HEADER_RECEIPT: &str = "pilgrimage-receipt";
+/// The value of [`HEADER_RECEIPT`] that keeps a message until it is confirmed.
+pub const RECEIPT_WANTED: &str = "wanted";
 /// Response header: what the acknowledgement proves (see [`Ack`]).
 pub const HEADER_DURABILITY: &str = "pilgrimage-durability";
 /// Response header of a JSON list of records: the number of the topic's partitions.

@@ -1,10 +1,9 @@
 //! Object storage: its state, and what topics and partitions have in it.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
+use utoipa::{PartialSchema, ToSchema};
 
-use super::PartitionInfo;
-use crate::fields::{Fields, macro_rules_derive};
 pub use pilgrimage_core::types::{TierPatch, TierSettings};
 
 /// Media type of a backup.
@@ -14,8 +13,6 @@ pub const HEADER_ESTIMATED_BYTES: &str = "pilgrimage-estimated-bytes";
 
 /// The cluster's object store. Without one, `enabled` is the only field.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct ObjectStore {
     /// Whether the responding node has an object store.
     pub enabled: bool,
@@ -24,14 +21,32 @@ pub struct ObjectStore {
     pub state: Option<ObjectStoreState>,
 }
 
+// A derived schema would require the fields of the state, or describe two alternatives.
+impl PartialSchema for ObjectStore {
+    fn schema() -> RefOr<Schema> {
+        let mut schema = ObjectStoreState::schema();
+        if let RefOr::T(Schema::Object(object)) = &mut schema {
+            let enabled = ObjectBuilder::new()
+                .schema_type(Type::Boolean)
+                .description(Some("Whether the responding node has an object store."));
+            object.properties.insert("enabled".into(), enabled.into());
+            object.required = vec!["enabled".into()];
+            object.description = Some(
+                "The cluster's object store. Without one, `enabled` is the only field.".into(),
+            );
+        }
+        schema
+    }
+}
+
+impl ToSchema for ObjectStore {}
+
 /// The state of an object store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct ObjectStoreState {
     /// The store's URL.
     pub url: String,
-    /// False while the cluster waits for all nodes to have the store, or for its upgrade to be finalized.
+    /// False while the cluster waits for all nodes to have the store.
     pub in_use: bool,
     /// Whether another cluster was restored from the store. This one no longer writes to it.
     pub taken_over: bool,
@@ -51,8 +66,6 @@ pub struct ObjectStoreState {
 
 /// What a topic has in the object store after an offload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct Offloaded {
     /// Bytes in the store, over all partitions.
     pub remote_bytes: u64,
@@ -62,8 +75,6 @@ pub struct Offloaded {
 
 /// What a partition has in the object store after an offload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct OffloadedPartition {
     /// The partition's index.
     pub partition: u32,
@@ -73,42 +84,4 @@ pub struct OffloadedPartition {
     pub uploaded_to: u64,
     /// First offset on disk. Older records are read from the store.
     pub local_start: u64,
-}
-
-/// Where a partition's records are stored.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct PartitionTiers {
-    /// Bytes on the leader's disk; the same as `bytes`.
-    pub local_bytes: u64,
-    /// Bytes in the object store.
-    pub remote_bytes: u64,
-    /// Offset after the last record in the object store.
-    pub uploaded_to: u64,
-    /// First offset on disk. Older records are read from the object store.
-    pub local_start: u64,
-}
-
-/// A partition with all its fields.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
-pub struct PartitionDetails {
-    /// Its replicas and offsets.
-    #[serde(flatten)]
-    pub info: PartitionInfo,
-    /// Where its records are stored; all 0 from a node of an older version.
-    #[serde(flatten)]
-    pub tiers: PartitionTiers,
-}
-
-/// All that `GET /v1/topics/{topic}/partitions` returns.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
-pub struct PartitionDetailsList {
-    /// One entry per partition, in order.
-    pub partitions: Vec<PartitionDetails>,
 }

@@ -1,6 +1,5 @@
 //! What dashboards need: the load of the last hour, and the health of each topic.
 
-use crate::fields::{Fields, macro_rules_derive};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -20,8 +19,6 @@ pub struct ConsumerHealthList {
 
 /// The load of every node over the last hour.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct ClusterHistory {
     /// The current time on the responding node, in milliseconds since 1970.
     pub now: i64,
@@ -35,8 +32,6 @@ pub struct ClusterHistory {
 
 /// The load of one node. It is kept in memory, so it starts again when the node restarts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct NodeHistory {
     /// The node's name.
     pub node: String,
@@ -46,8 +41,6 @@ pub struct NodeHistory {
 
 /// A node's mean load per second over one interval.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct LoadPoint {
     /// The end of the interval, in milliseconds since 1970. It is a multiple of `interval_ms` on every node.
     pub at: i64,
@@ -69,8 +62,6 @@ pub struct LoadPoint {
 
 /// A consumer group's progress over the last hour.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct GroupHistory {
     /// The current time on the responding node, in milliseconds since 1970.
     pub now: i64,
@@ -80,8 +71,6 @@ pub struct GroupHistory {
 
 /// A consumer group's progress at one time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct GroupPoint {
     /// The time, in milliseconds since 1970.
     pub at: i64,
@@ -95,8 +84,6 @@ pub struct GroupPoint {
 
 /// A queue's message counts over the last hour.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct QueueHistory {
     /// The current time on the responding node, in milliseconds since 1970.
     pub now: i64,
@@ -106,8 +93,6 @@ pub struct QueueHistory {
 
 /// A queue's message counts at one time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct QueuePoint {
     /// The time, in milliseconds since 1970.
     pub at: i64,
@@ -121,8 +106,6 @@ pub struct QueuePoint {
 
 /// The topics that have an offline or under-replicated partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct TopicHealthList {
     /// By name; empty when all topics are healthy.
     pub topics: Vec<TopicHealth>,

@@ -41,6 +41,45 @@ pub struct Problem {
     /// In an NDJSON stream: the number of leading lines that were still appended and acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acknowledged: Option<u64>,
+    /// With `forbidden`: `credentials` if the request has no valid ones, or `rights` if its caller lacks a permission.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing: Option<String>,
+    /// The record of the request that was refused, counted from 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub record: Option<usize>,
+    /// If only some partitions have stored the records of a JSON write of up to 1,000, the records that are stored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false, inline)]
+    pub stored: Vec<StoredPosition>,
+    /// In an NDJSON stream of which only some partitions have stored their records: the lines beyond `acknowledged`
+    /// that are stored, as pairs of a first and a last line, counted from 1.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false, value_type = Vec<Vec<u64>>)]
+    pub stored_lines: Vec<[u64; 2]>,
+    /// In an NDJSON stream: the lines beyond `acknowledged` that may be stored, in the same form. Lines that neither
+    /// list has are not stored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false, value_type = Vec<Vec<u64>>)]
+    pub unknown_lines: Vec<[u64; 2]>,
+    /// In an NDJSON stream with `dead_letter`: the number of lines that are stored in that topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_lettered: Option<u64>,
+    /// In a transaction: the topic in whose list `record` counts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+}
+
+/// A record of a write that has failed for others.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StoredPosition {
+    /// The record of the request, counted from 0.
+    pub record: usize,
+    /// Its partition.
+    pub partition: u32,
+    /// Its offset.
+    pub offset: u64,
+    /// Its time, in milliseconds since the epoch.
+    pub timestamp: i64,
 }
 
 impl Problem {
@@ -59,6 +98,13 @@ impl Problem {
             start_offset: None,
             line: None,
             acknowledged: None,
+            missing: None,
+            record: None,
+            stored: Vec::new(),
+            stored_lines: Vec::new(),
+            unknown_lines: Vec::new(),
+            dead_lettered: None,
+            topic: None,
         }
     }
 }

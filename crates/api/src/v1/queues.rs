@@ -4,13 +4,10 @@ use std::marker::PhantomData;
 
 use serde::de::{self, Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use super::Record;
 use super::records::{Beside, beside_record};
-use super::setting_tables::{QUEUE, check_name};
-use crate::fields::{Fields, macro_rules_derive};
+use super::{JobCompletion, Record, RefusedResult, Snooze};
 
 /// Queue settings. An absent field keeps its current or default value. Durations are strings such as
 /// `500ms` or `10s`.
@@ -46,11 +43,36 @@ pub struct QueuePatch {
     /// Maximum in-flight messages per partition; by default 10,000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_in_flight: Option<u32>,
-    /// Whether retention keeps unacknowledged messages, as long as a consumer acquires at least once a
-    /// week or the queue is paused; on by default.
+    /// Whether retention and compaction keep unacknowledged messages and pending dead letters; on by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_unfinished: Option<bool>,
+    /// A newer record replaces its key's undelivered message, and a tombstone only cancels it. Off by default.
+    /// It can be turned on while no message is unfinished, and never off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub latest_per_key: Option<bool>,
+    /// Whether keys take turns, so that the backlog of one delays no other. Off by default; either limit implies it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fair: Option<bool>,
+    /// Maximum messages of one key in flight; 0, the default, means no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_concurrency: Option<u32>,
+    /// Maximum deliveries of one key in a period of up to an hour, such as `100/1m`; by default `none`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_rate: Option<String>,
+    /// Maximum messages in flight, across all partitions and workers; 0, the default, means no limit. It implies `fair`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub concurrency: Option<u32>,
+    /// Maximum deliveries of the whole queue in a period of up to an hour, such as `100/1m`; by default `none`. It
+    /// implies `fair`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate: Option<String>,
+    /// Those of the queue's topics whose messages go before all others, within the limits. It implies `fair`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub urgent: Option<Vec<String>>,
 }
+
+/// Another name of [`QueuePatch`].
+pub type QueueConfigPatch = QueuePatch;
 
 /// The settings of a queue. Durations are in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -118,6 +140,49 @@ pub struct Queue {
     pub counts: QueueCounts,
     /// By topic and partition.
     pub partitions: Vec<QueuePartition>,
+    /// Whether a newer record replaces its key's undelivered message.
+    #[serde(default)]
+    pub latest_per_key: bool,
+    /// Whether keys take turns even without a limit.
+    #[serde(default)]
+    pub fair: bool,
+    /// Maximum messages of one key in flight; 0 means no limit.
+    #[serde(default)]
+    pub key_concurrency: u32,
+    /// Maximum deliveries of one key in a period, such as `100/1m`, or `none`.
+    #[serde(default = "super::fairness::no_key_rate")]
+    pub key_rate: String,
+    /// Maximum messages in flight, across all partitions and workers; 0 means no limit.
+    #[serde(default)]
+    pub concurrency: u32,
+    /// Maximum deliveries of the whole queue in a period, such as `100/1m`, or `none`.
+    #[serde(default = "super::fairness::no_key_rate")]
+    pub rate: String,
+    /// The topics whose messages go first.
+    #[serde(default)]
+    pub urgent: Vec<String>,
+    /// Whether the queue is paused, and looks empty to its consumers.
+    #[serde(default)]
+    pub paused: bool,
+    /// Whether only submissions have used it, so that its first worker or `PUT` still chooses the settings.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub provisional: bool,
+    /// Why newer messages are not delivered: the queue is full.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+    /// The messages in flight that are dead and being copied to the dead-letter topic.
+    #[serde(default)]
+    pub dying: u64,
+    /// Why they cannot be copied at present.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letter_error: Option<String>,
+    /// How messages have left the queue without being accepted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub exits: Option<QueueExits>,
+    /// How long a consumer has had the oldest lock, across renewals. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oldest_lock_ms: Option<u64>,
 }
 
 /// A queue in a list.
@@ -128,6 +193,9 @@ pub struct QueueSummary {
     /// Message counts by state.
     #[serde(flatten)]
     pub counts: QueueCounts,
+    /// Present and true if the queue is paused.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
 }
 
 /// The queues, by name.
@@ -143,37 +211,9 @@ pub struct QueueList {
     pub missing: Option<String>,
 }
 
-/// A [`QueueSummary`] with the field that it cannot gain.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
-pub struct QueueItem {
-    /// Its name and counts.
-    #[serde(flatten)]
-    pub summary: QueueSummary,
-    /// Present and true if the queue is paused.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub paused: bool,
-}
-
-/// A [`QueueList`] of such items.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
-pub struct QueueItems {
-    /// The queues, by name.
-    pub queues: Vec<QueueItem>,
-    /// Send this as `page_token` to get the next page; absent on the last.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub next_page_token: Option<String>,
-    /// Why the list may be incomplete.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub missing: Option<String>,
-}
-
 /// A request to acquire messages. A missing queue is created, consuming the given topics or the topic with
 /// its name.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct AcquireRequest {
     /// Maximum messages, 1 to 10,000; absent = 1.
@@ -188,6 +228,16 @@ pub struct AcquireRequest {
     /// The topics of a queue that does not exist yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topics: Option<Vec<String>>,
+    /// Earlier messages to settle first, even if the request then waits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub acknowledge: Option<AcknowledgeRequest>,
+    /// Each delivery ends this long after it began, at most 7 days, whatever its `lock_ms` and its renewals are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<String>,
+    /// Asks for the list of this name.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub last_attempts: bool,
 }
 
 /// A delivered message, locked for one consumer.
@@ -251,6 +301,29 @@ impl<'de> Deserialize<'de> for Message {
 pub struct Acquired {
     /// The messages.
     pub messages: Vec<Message>,
+    /// With `acknowledge`, the number of acknowledgements that were committed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub acknowledged: Option<usize>,
+    /// With `acknowledge`, the tokens that are no longer valid. If there are any, the request does not wait.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost: Vec<String>,
+    /// The results of `complete` that are not stored, apart from those whose tokens are `lost`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused: Vec<RefusedResult>,
+    /// The lost tokens of `renew` whose jobs were cancelled.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cancelled: Vec<String>,
+    /// The lost tokens of `renew` whose deliveries have reached their `timeout`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub timed_out: Vec<String>,
+    /// With `last_attempts` or `timeout`, the tokens of the deliveries after whose failure their messages are dead.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub last_attempts: Vec<String>,
+    /// Why no messages could be acquired, although the acknowledgements were committed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub acquire_error: Option<String>,
 }
 
 /// A message to release for redelivery.
@@ -262,6 +335,12 @@ pub struct Release {
     /// Delay before the next delivery, at most 7 days; absent = the retry backoff.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay: Option<String>,
+    /// Why the delivery failed. It is the job's `last_error`, and after the last delivery the reason of its dead letter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The stack trace of that failure, of which 8 KiB are kept. It needs a reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
 }
 
 /// A message to reject: it is not delivered again.
@@ -273,6 +352,9 @@ pub struct Reject {
     /// The reason, which is stored in the dead letter.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// The stack trace of the failure, of which 8 KiB are kept. It needs a reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
 }
 
 /// A message whose lock is renewed.
@@ -283,11 +365,19 @@ pub struct Renew {
     pub token: String,
     /// The new lock duration, from now.
     pub lock: String,
+    /// Moves the delivery's deadline to this long from now, at most 7 days.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<String>,
 }
 
 impl From<String> for Release {
     fn from(token: String) -> Self {
-        Self { token, delay: None }
+        Self {
+            token,
+            delay: None,
+            reason: None,
+            stack: None,
+        }
     }
 }
 
@@ -296,13 +386,13 @@ impl From<String> for Reject {
         Self {
             token,
             reason: String::new(),
+            stack: None,
         }
     }
 }
 
 /// Objects, or only their tokens.
-#[doc(hidden)]
-pub fn tokens_or<'de, D, T>(from: D) -> Result<Vec<T>, D::Error>
+pub(super) fn tokens_or<'de, D, T>(from: D) -> Result<Vec<T>, D::Error>
 where
     D: Deserializer<'de>,
     T: Deserialize<'de> + From<String>,
@@ -337,7 +427,7 @@ where
 }
 
 /// Acknowledgements for acquired messages.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct AcknowledgeRequest {
     /// Tokens of processed messages.
@@ -352,15 +442,47 @@ pub struct AcknowledgeRequest {
     /// Messages whose locks are renewed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub renew: Vec<Renew>,
+    /// Messages to put off without spending a delivery; a bare token is accepted.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "tokens_or")]
+    pub snooze: Vec<Snooze>,
+    /// Jobs to accept with their results.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub complete: Vec<JobCompletion>,
+}
+
+impl AcknowledgeRequest {
+    /// The number of acknowledgements of all kinds.
+    pub fn len(&self) -> usize {
+        self.accept.len()
+            + self.release.len()
+            + self.reject.len()
+            + self.renew.len()
+            + self.snooze.len()
+            + self.complete.len()
+    }
+
+    /// Whether it has no acknowledgement.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
 }
 
 /// The result of an acknowledgement.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Acknowledged {
     /// Number of acknowledgements that were committed, including duplicates of earlier ones.
     pub acknowledged: usize,
     /// Tokens that are no longer valid: the message was redelivered or already settled.
     pub lost: Vec<String>,
+    /// The results of `complete` that are not stored, apart from those whose tokens are `lost`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused: Vec<RefusedResult>,
+    /// The lost tokens of `renew` whose jobs were cancelled.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cancelled: Vec<String>,
+    /// The lost tokens of `renew` whose deliveries have reached their `timeout`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub timed_out: Vec<String>,
 }
 
 /// Dead letters of a queue.
@@ -386,137 +508,17 @@ pub struct RedriveRequest {
 pub struct Redriven {
     /// Number of dead letters that were sent back.
     pub redriven: usize,
-}
-
-/// All settings of a queue: those of [`QueuePatch`], which cannot gain fields, and the later ones.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, ToSchema)]
-#[non_exhaustive]
-pub struct QueueConfigPatch {
-    /// The other settings.
-    #[serde(flatten)]
-    pub settings: QueuePatch,
-    /// A newer record replaces its key's undelivered message, and a tombstone only cancels it. Off by default.
-    /// It can be turned on while no message is unfinished, and never off.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub latest_per_key: Option<bool>,
-    /// Whether keys take turns, so that the backlog of one delays no other. Off by default; either limit implies it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub fair: Option<bool>,
-    /// Maximum messages of one key in flight; 0, the default, means no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub key_concurrency: Option<u32>,
-    /// Maximum deliveries of one key in a period of up to an hour, such as `100/1m`; by default `none`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub key_rate: Option<String>,
-    /// Maximum messages in flight, across all partitions and workers; 0, the default, means no limit. It implies `fair`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub concurrency: Option<u32>,
-    /// Maximum deliveries of the whole queue in a period of up to an hour, such as `100/1m`; by default `none`. It
-    /// implies `fair`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub rate: Option<String>,
-    /// Those of the queue's topics whose messages go before all others, within the limits. It implies `fair`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub urgent: Option<Vec<String>>,
-}
-
-impl QueueConfigPatch {
-    /// Removes and parses the fields that [`QueuePatch`] lacks. The error names the invalid one.
-    #[doc(hidden)]
-    pub fn take_from(fields: &mut Map<String, Value>) -> Result<Self, String> {
-        fn take<T: de::DeserializeOwned>(
-            fields: &mut Map<String, Value>,
-            name: &str,
-            expected: &str,
-        ) -> Result<Option<T>, String> {
-            let parsed = serde_json::from_value(fields.remove(name).unwrap_or_default());
-            parsed.map_err(|_| format!("{name} must be {expected}"))
-        }
-
-        Ok(Self {
-            settings: QueuePatch::default(),
-            latest_per_key: take(fields, "latest_per_key", "true or false")?,
-            fair: take(fields, "fair", "true or false")?,
-            key_concurrency: take(
-                fields,
-                "key_concurrency",
-                "a whole number from 0 to 4294967295",
-            )?,
-            key_rate: take(fields, "key_rate", "a text such as 100/1m, or none")?,
-            concurrency: take(fields, "concurrency", "a whole number from 0 to 4294967295")?,
-            rate: take(fields, "rate", "a text such as 100/1m, or none")?,
-            urgent: take(fields, "urgent", "a list of topics")?,
-        })
-    }
-}
-
-// A derived implementation would ignore unknown fields, because `settings` is flattened.
-impl<'de> Deserialize<'de> for QueueConfigPatch {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let mut fields = Map::deserialize(from)?;
-        for name in fields.keys() {
-            check_name::<D::Error>(QUEUE, name)?;
-        }
-        let mut patch = Self::take_from(&mut fields).map_err(D::Error::custom)?;
-        patch.settings = serde_json::from_value(fields.into()).map_err(D::Error::custom)?;
-        Ok(patch)
-    }
-}
-
-/// A queue with the fields that [`Queue`] cannot gain.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
-pub struct QueueDetails {
-    /// The other fields.
-    #[serde(flatten)]
-    pub queue: Queue,
-    /// Whether a newer record replaces its key's undelivered message.
-    #[serde(default)]
-    pub latest_per_key: bool,
-    /// Whether keys take turns even without a limit.
-    #[serde(default)]
-    pub fair: bool,
-    /// Maximum messages of one key in flight; 0 means no limit.
-    #[serde(default)]
-    pub key_concurrency: u32,
-    /// Maximum deliveries of one key in a period, such as `100/1m`, or `none`.
-    #[serde(default = "super::fairness::no_key_rate")]
-    pub key_rate: String,
-    /// Maximum messages in flight, across all partitions and workers; 0 means no limit.
-    #[serde(default)]
-    pub concurrency: u32,
-    /// Maximum deliveries of the whole queue in a period, such as `100/1m`, or `none`.
-    #[serde(default = "super::fairness::no_key_rate")]
-    pub rate: String,
-    /// The topics whose messages go first.
-    #[serde(default)]
-    pub urgent: Vec<String>,
-    /// Whether the queue is paused, and looks empty to its consumers.
-    #[serde(default)]
-    pub paused: bool,
-    /// Why newer messages are not delivered: the queue is full.
+    /// True if dead letters remain, because of `max` or because they cannot be sent now. Absent if none remain, and
+    /// after a redrive of chosen letters.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub more: bool,
+    /// Only if the request had the header `Pilgrimage-Until`, and its time has run out. Send it as that of the next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub warning: Option<String>,
-    /// The messages in flight that are dead and being copied to the dead-letter topic.
-    #[serde(default)]
-    pub dying: u64,
-    /// Why they cannot be copied at present.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub dead_letter_error: Option<String>,
-    /// Absent below cluster level 5.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub exits: Option<QueueExits>,
-    /// How long a consumer has had the oldest lock, across renewals. Absent if there is none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub oldest_lock_ms: Option<u64>,
+    pub until: Option<String>,
 }
 
 /// The messages that left a queue without being accepted, including those of its former topics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct QueueExits {
     /// Stored in the dead-letter topic.
     pub dead_lettered: u64,
@@ -534,33 +536,4 @@ pub struct QueueExits {
     pub purged: u64,
     /// Unfinished when their topic was deleted or removed from the queue.
     pub detached: u64,
-}
-
-/// A [`Release`] that can say why. Build it from the token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct ReleaseWithReason {
-    /// The message's token.
-    pub token: String,
-    /// Delay before the next delivery, at most 7 days; absent = the retry backoff.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub delay: Option<String>,
-    /// Why the delivery failed. It is the job's `last_error`, and after the last delivery the reason of its dead letter.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// The stack trace of that failure, of which 8 KiB are kept. It needs a reason, and cluster level 9.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stack: Option<String>,
-}
-
-impl From<String> for ReleaseWithReason {
-    fn from(token: String) -> Self {
-        Self {
-            token,
-            delay: None,
-            reason: None,
-            stack: None,
-        }
-    }
 }

@@ -11,7 +11,6 @@ use utoipa::openapi::{ArrayBuilder, RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
 use super::ProducerStamp;
-use crate::fields::{Fields, macro_rules_derive};
 
 /// One record to produce.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
@@ -177,18 +176,10 @@ pub struct StreamAck {
     pub durability: Ack,
     /// Whether the body has ended and everything in it is acknowledged.
     pub done: bool,
-}
-
-/// The response to an NDJSON produce request that names a `dead_letter` topic.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
-pub struct DeadLetterAck {
-    /// The response that any stream gets. Its count includes the dead letters.
-    #[serde(flatten)]
-    pub stream: StreamAck,
-    /// Number of acknowledged lines that are stored in the dead-letter topic.
-    pub dead_lettered: u64,
+    /// With `dead_letter`, the number of acknowledged lines that are stored in that topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub dead_lettered: Option<u64>,
 }
 
 /// A record that was read.
@@ -294,6 +285,17 @@ impl<'de, T: Beside> Visitor<'de> for BesideRecord<T> {
     }
 }
 
+/// Offsets that were deleted before the reader came to them. They may have had records that match its filters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Gap {
+    /// The index of the partition.
+    pub partition: u32,
+    /// The first offset that was skipped.
+    pub from: u64,
+    /// The offset at which the read continued.
+    pub to: u64,
+}
+
 /// A page of records.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct RecordPage {
@@ -303,4 +305,7 @@ pub struct RecordPage {
     pub next: String,
     /// The high watermark: an offset for one partition, the sum over all partitions for a topic.
     pub high_watermark: u64,
+    /// With `trimmed=skip`, the deleted offsets that were skipped.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gaps: Vec<Gap>,
 }

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::NewRecord;
-use crate::fields::{Fields, macro_rules_derive};
 use pilgrimage_core::types::{Code, cron, time_zone};
 
 /// Header of a schedule's record: the schedule's name.
@@ -56,7 +55,6 @@ impl ScheduleSettings {
     }
 
     /// Spells `cron` and `timezone` as a node stores them. What a node would refuse is left for it to refuse.
-    #[doc(hidden)]
     pub fn normalize_timing(&mut self) {
         let given = self.cron.clone();
         if let Some(Ok((expression, named))) = given.as_deref().map(cron::translate) {
@@ -103,8 +101,6 @@ pub enum ScheduleState {
 
 /// Why a schedule cannot write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct ScheduleProblem {
     /// The kind of error.
     pub code: Code,
@@ -114,8 +110,6 @@ pub struct ScheduleProblem {
 
 /// A schedule. Times are in RFC 3339 and UTC.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct Schedule {
     /// The schedule's name.
     pub name: String,
@@ -172,8 +166,6 @@ pub struct Schedule {
 
 /// The schedules, by name.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct ScheduleList {
     /// The schedules.
     pub schedules: Vec<Schedule>,

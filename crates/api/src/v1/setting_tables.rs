@@ -1,7 +1,6 @@
 //! The settings of each kind of object. `tests/smoke/settings.rs` compares these tables with the OpenAPI document, a node
 //! and the manual.
 
-use pilgrimage_core::types::Capability;
 use serde_json::Value;
 
 use super::ObjectKind;
@@ -16,8 +15,6 @@ pub struct Setting {
     pub default: &'static str,
     /// Whether some change of it can lose or reorder data.
     pub can_lose_data: bool,
-    /// The cluster level that it needs, or 0 if it is as old as its kind of object.
-    pub level: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,15 +72,14 @@ pub fn check_name<E: serde::de::Error>(table: &[Setting], name: &str) -> Result<
 const SAFE: bool = false;
 const LOSSY: bool = true;
 
-/// The columns are the fields of [`Setting`]. The level is that of a [`Capability`].
+/// The columns are the fields of [`Setting`].
 macro_rules! table {
-    ($($name:literal $type:ident $default:literal $loss:ident $($needs:ident)?)*) => {
+    ($($name:literal $type:ident $default:literal $loss:ident)*) => {
         &[$(Setting {
             name: $name,
             value_type: Type::$type,
             default: $default,
             can_lose_data: $loss,
-            level: 0 $(+ Capability::$needs.level())?,
         }),*]
     };
 }
@@ -105,9 +101,9 @@ pub const TOPIC: &[Setting] = table! {
     "cleanup"                Text   "delete"   LOSSY
     "tombstone_retention_ms" Millis "1d"       LOSSY
     "min_compaction_lag_ms"  Millis "0"        LOSSY
-    "tiered"                 Flag   ""         LOSSY ObjectStorage
-    "local_retention_ms"     Millis "null"     SAFE  ObjectStorage
-    "local_retention_bytes"  Bytes  "null"     SAFE  ObjectStorage
+    "tiered"                 Flag   ""         LOSSY
+    "local_retention_ms"     Millis "null"     SAFE
+    "local_retention_bytes"  Bytes  "null"     SAFE
 };
 
 pub const QUEUE: &[Setting] = table! {
@@ -121,33 +117,33 @@ pub const QUEUE: &[Setting] = table! {
     "dead_letter"     Text     ""         LOSSY
     "max_in_flight"   Number   "10000"    SAFE
     "keep_unfinished" Flag     "true"     LOSSY
-    "latest_per_key"  Flag     "false"    LOSSY LatestPerKey
-    "fair"            Flag     "false"    SAFE  FairQueues
-    "key_concurrency" Number   "0"        SAFE  FairQueues
-    "key_rate"        Rate     "none"     SAFE  FairQueues
-    "concurrency"     Number   "0"        SAFE  Jobs
-    "rate"            Rate     "none"     SAFE  Jobs
-    "urgent"          Set      "[]"       SAFE  Jobs
+    "latest_per_key"  Flag     "false"    LOSSY
+    "fair"            Flag     "false"    SAFE
+    "key_concurrency" Number   "0"        SAFE
+    "key_rate"        Rate     "none"     SAFE
+    "concurrency"     Number   "0"        SAFE
+    "rate"            Rate     "none"     SAFE
+    "urgent"          Set      "[]"       SAFE
 };
 
 pub const SUBSCRIPTION: &[Setting] = table! {
     "topics"          Set      ""                  LOSSY
     "url"             Secret   ""                  SAFE
-    "start"           Text     "earliest"          SAFE
+    "start"           Text     ""                  SAFE
     "filter"          Object   "{}"                LOSSY
-    "event_types"     Set      "[]"                LOSSY EventTypes
-    "event_type_from" Text     "header:event-type" LOSSY EventTypes
+    "event_types"     Set      "[]"                LOSSY
+    "event_type_from" Text     "header:event-type" LOSSY
     "secret"          Secret   ""                  SAFE
     "concurrency"     Number   "16"                SAFE
     "rate_limit"      Number   "0"                 SAFE
     "key_ordered"     Flag     "false"             SAFE
-    "latest_per_key"  Flag     "false"             LOSSY LatestPerKey
-    "fair"            Flag     "false"             SAFE  FairQueues
-    "key_concurrency" Number   "0"                 SAFE  FairQueues
-    "key_rate"        Rate     "none"              SAFE  FairQueues
-    "give_up_after"   Duration "never"             LOSSY LatestPerKey
-    "pause_after"     Duration "never"             LOSSY PushSettings
-    "stable_ids"      Flag     "false"             SAFE  EventIdentity
+    "latest_per_key"  Flag     "false"             LOSSY
+    "fair"            Flag     "false"             SAFE
+    "key_concurrency" Number   "0"                 SAFE
+    "key_rate"        Rate     "none"              SAFE
+    "give_up_after"   Duration "never"             LOSSY
+    "pause_after"     Duration "never"             SAFE
+    "stable_ids"      Flag     "true"              SAFE
     "timeout"         Duration "30s"               SAFE
     "max_deliveries"  Number   "10"                LOSSY
     "backoff"         Duration "1s"                SAFE
@@ -171,8 +167,8 @@ pub const SOURCE: &[Setting] = table! {
     "verify"          Text   ""    SAFE
     "secrets"         Secret ""    SAFE
     "key_from"        Text   ""    LOSSY
-    "id_from"         Text   ""    LOSSY SourceEvents
-    "event_type_from" Text   ""    SAFE  SourceEvents
+    "id_from"         Text   ""    LOSSY
+    "event_type_from" Text   ""    SAFE
     "header"          Text   ""    SAFE
     "prefix"          Text   ""    SAFE
     "encoding"        Text   "hex" SAFE

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::fields::{Fields, macro_rules_derive};
 use pilgrimage_core::types::{Code, Secret};
 
 /// How a source verifies requests.
@@ -77,8 +76,6 @@ pub struct SourceSettings {
 
 /// A request that a source has refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct SourceRefusal {
     /// When it was refused, in milliseconds since the epoch.
     pub timestamp: i64,
@@ -93,8 +90,6 @@ pub struct SourceRefusal {
 
 /// A source. Its counts are summed over the nodes, each of which counts since it started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct Source {
     /// The source's name.
     pub name: String,
@@ -161,8 +156,6 @@ pub struct Source {
 
 /// The sources, by name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct SourceList {
     /// The sources.
     pub sources: Vec<Source>,

@@ -7,7 +7,6 @@ use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::{HeaderValues, QueueCounts};
-use crate::fields::{Fields, macro_rules_derive};
 use pilgrimage_core::types::Secret;
 
 /// Header of a delivery: the subscription's name.
@@ -36,8 +35,8 @@ pub struct SubscriptionPatch {
     /// owner. To change it while extra headers are stored, give `headers` too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub url: Option<Secret>,
-    /// Start position in topics that are new to the subscription: `earliest` (the default), `latest`, or
-    /// `timestamp:T`.
+    /// Start position in topics that are new to the subscription: `earliest`, `latest`, or `timestamp:T`. Required
+    /// if such a topic has records, unless the subscription's last `start` was `latest`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<String>,
     /// Which records are delivered; `{}` means all. It replaces the whole filter, but keeps `event_types`.
@@ -82,7 +81,7 @@ pub struct SubscriptionPatch {
     /// The subscription pauses when its endpoint has been down for this long. At most 366 days, or `never`, the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause_after: Option<String>,
-    /// Whether a record keeps its `webhook-id` when it is replayed, resent or redriven; by default false.
+    /// Whether a record keeps its `webhook-id` when it is replayed, resent or redriven; by default true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stable_ids: Option<bool>,
     /// How long the endpoint has to respond, at most 15 min; by default 30 s.
@@ -122,7 +121,8 @@ fn secret_headers<'de, D: Deserializer<'de>>(
 #[non_exhaustive]
 pub struct SubscriptionFilter {
     /// The record has this key.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "not_null")]
+    #[schema(nullable = false)]
     pub key: Option<String>,
     /// The record has these headers, each as `NAME:VALUE`.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "strings")]
@@ -131,14 +131,35 @@ pub struct SubscriptionFilter {
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "strings")]
     pub json: Vec<String>,
     /// The key, a header or the value contains this text, in any case.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "not_null")]
+    #[schema(nullable = false)]
     pub text: Option<String>,
     /// The record has at least one of these headers, each as `NAME:VALUE`; up to 64.
-    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "strings")]
+    #[serde(
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "alternatives"
+    )]
     pub any_header: Vec<String>,
     /// The value is JSON with at least one of these values, each as `/POINTER:VALUE`.
-    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "strings")]
+    #[serde(
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "alternatives"
+    )]
     pub any_json: Vec<String>,
+}
+
+/// A service whose variable is unset must not send the records of all its customers to one of them.
+fn not_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    let why = "a condition of the filter is null; give it a value, or leave it out to send records regardless of it";
+    let value = Option::<String>::deserialize(from)?;
+    value.map(Some).ok_or_else(|| D::Error::custom(why))
+}
+
+/// No record matches one of no alternatives, yet an empty list would be stored as no condition.
+fn alternatives<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    let why = "a list of alternatives in the filter is empty; give it an entry, or leave it out to send records regardless of it";
+    let all = Some(strings(from)?).filter(|it| !it.is_empty());
+    all.ok_or_else(|| D::Error::custom(why))
 }
 
 fn strings<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
@@ -175,8 +196,6 @@ impl SubscriptionState {
 
 /// A push subscription. Durations are in milliseconds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct Subscription {
     /// The subscription's name.
     pub name: String,
@@ -280,8 +299,6 @@ pub struct Subscription {
 
 /// One request to an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct DeliveryAttempt {
     /// When it was sent, in milliseconds since the epoch.
     pub timestamp: i64,
@@ -337,8 +354,6 @@ pub struct AttemptQuery {
 
 /// A page of a subscription's kept attempts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct DeliveryAttempts {
     /// The attempts, newest first. An attempt appears a moment after it has ended.
     pub attempts: Vec<DeliveryAttempt>,
@@ -352,9 +367,7 @@ pub struct DeliveryAttempts {
 
 /// A request to send a subscription's records again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ReplayRequest {
     /// The time of the first record: RFC 3339, `-1h`, `timestamp:MILLISECONDS`, or `earliest`.
     pub since: String,
@@ -362,8 +375,6 @@ pub struct ReplayRequest {
 
 /// The subscriptions, by name.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct SubscriptionList {
     /// The subscriptions.
     pub subscriptions: Vec<Subscription>,

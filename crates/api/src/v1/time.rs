@@ -1,13 +1,10 @@
 //! Cluster time, and the hold on deletion by age.
 
-use crate::fields::{Fields, macro_rules_derive};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// The time by which the cluster stamps, schedules and deletes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct ClusterTime {
     /// The present, in RFC 3339.
     pub now: String,
@@ -22,8 +19,6 @@ pub struct ClusterTime {
 
 /// A delay of deletion by age, after a restore or a jump of cluster time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct RetentionHold {
     /// `restore`, `start` (far from the last saved time) or `jump`.
     pub cause: String,
@@ -37,8 +32,6 @@ pub struct RetentionHold {
 
 /// A topic with records that retention is about to delete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct ExpiringTopic {
     /// The topic's name.
     pub topic: String,

@@ -5,7 +5,6 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
-use crate::fields::{Fields, macro_rules_derive};
 use pilgrimage_core::types::{Secret, TopicName};
 
 /// The body of `POST /v1/tokens`.
@@ -64,8 +63,6 @@ impl NewToken {
 
 /// A token with which a web page reads records.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct IssuedToken {
     /// The token, for the query parameter `access_token` or for `Authorization: Bearer`.
     pub token: Secret,

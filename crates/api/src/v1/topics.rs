@@ -3,10 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::CopyInfo;
-use pilgrimage_core::types::{
-    Compression, Durability, TimestampType, TopicName, TopicSettings, UncleanElection,
-};
+use super::{CleanupPolicy, CompactionStatus, CopyInfo};
+use pilgrimage_core::types::{Compression, Durability, TimestampType, TopicName, UncleanElection};
 
 pub use pilgrimage_core::types::TopicPatch;
 
@@ -48,30 +46,35 @@ pub struct Topic {
     /// Whether the replication factor is automatic: one replica per node, up to 3.
     #[serde(default)]
     pub auto_replication: bool,
-}
-
-impl Topic {
-    /// The wire form of a topic.
-    pub fn new(name: TopicName, id: String, created_at: String, s: &TopicSettings) -> Self {
-        Self {
-            name,
-            id,
-            created_at,
-            partitions: s.partitions,
-            replication_factor: s.replication_factor,
-            min_insync_replicas: s.min_insync_replicas,
-            retention_ms: s.retention_ms,
-            retention_bytes: s.retention_bytes,
-            segment_bytes: s.segment_bytes,
-            segment_ms: s.segment_ms,
-            compression: s.compression,
-            timestamp_type: s.timestamp_type,
-            max_record_bytes: s.max_record_bytes,
-            durability: s.durability,
-            unclean_election: s.unclean_election,
-            auto_replication: s.auto_replication,
-        }
-    }
+    /// How old records are removed.
+    #[serde(default)]
+    pub cleanup: CleanupPolicy,
+    /// Milliseconds for which compaction keeps a tombstone, so that readers see the deletion.
+    #[serde(default)]
+    pub tombstone_retention_ms: u64,
+    /// Age in milliseconds below which compaction removes no record.
+    #[serde(default)]
+    pub min_compaction_lag_ms: u64,
+    /// Whether the records are uploaded to the cluster's object store.
+    #[serde(default)]
+    pub tiered: bool,
+    /// Age in milliseconds after which uploaded segments leave the disk; none = never.
+    #[serde(default)]
+    pub local_retention_ms: Option<u64>,
+    /// Bytes of a partition on disk above which its oldest uploaded segments leave it; none = unbounded.
+    #[serde(default)]
+    pub local_retention_bytes: Option<u64>,
+    /// Bytes on the leaders' disks, over all partitions. The description of one untiered topic lacks it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub local_bytes: Option<u64>,
+    /// Bytes in the object store, over all partitions.
+    #[serde(default)]
+    pub remote_bytes: u64,
+    /// What compaction has done; only in the response to `GET`, for a compacted topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub compaction: Option<CompactionStatus>,
 }
 
 /// A page of topics, by name.
@@ -139,6 +142,18 @@ pub struct PartitionInfo {
     pub segments: u32,
     /// `online`, or why it is not.
     pub state: String,
+    /// Bytes on the leader's disk; the same as `bytes`.
+    #[serde(default)]
+    pub local_bytes: u64,
+    /// Bytes in the object store.
+    #[serde(default)]
+    pub remote_bytes: u64,
+    /// Offset after the last record in the object store.
+    #[serde(default)]
+    pub uploaded_to: u64,
+    /// First offset on disk. Older records are read from the object store.
+    #[serde(default)]
+    pub local_start: u64,
 }
 
 /// The result of deleting all records below an offset.

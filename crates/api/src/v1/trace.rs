@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{ConsumerKind, DeadLetterId, DeliveryAttempt, KeyLimit, Record};
-use crate::fields::{Fields, macro_rules_derive};
 
 /// The records of a key or the record at a position, and what has happened to them.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -20,8 +19,6 @@ pub struct Trace {
 
 /// How far back a trace has searched.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct TraceSearch {
     /// The trace has every record of the key that was appended after this time and is still stored, in milliseconds
     /// since the epoch. Absent if that is not known, or nothing is stored.
@@ -36,8 +33,6 @@ pub struct TraceSearch {
 
 /// The part of a partition that a trace leaves out. Send both fields as parameters to continue there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[macro_rules_derive(Fields!)]
-#[non_exhaustive]
 pub struct UnsearchedRecords {
     /// The partition.
     pub partition: u32,
@@ -133,7 +128,6 @@ impl MessageState {
 
 impl ConsumerTrace {
     /// A trace without details.
-    #[doc(hidden)]
     pub fn new(kind: ConsumerKind, name: &str, state: MessageState) -> Self {
         Self {
             kind,
@@ -149,7 +143,6 @@ impl ConsumerTrace {
     }
 
     /// Changes the state, and drops what described the previous one.
-    #[doc(hidden)]
     pub fn set(&mut self, state: MessageState, detail: Option<&str>) {
         (self.state, self.detail) = (state, detail.map(str::to_owned));
         (self.due, self.deliveries) = (None, None);

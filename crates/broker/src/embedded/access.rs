@@ -53,7 +53,7 @@ impl Broker {
     /// Gives an API key a new secret, which only this result has. All that the key owns keeps running.
     ///
     /// # Errors
-    /// If there is no key with this id, a field is not valid, too many replaced secrets still work, or the cluster is below level 7.
+    /// If there is no key with this id, a field is not valid, or too many replaced secrets still work.
     pub async fn rotate_api_key(
         &self,
         id: &str,
@@ -79,7 +79,7 @@ impl Broker {
     /// and has a [`warning`](Acl::warning).
     ///
     /// # Errors
-    /// If the rule is not valid, or needs a higher cluster level.
+    /// If the rule is not valid.
     pub async fn create_acl(&self, rule: AclRule) -> Result<(bool, Acl), AuthError> {
         self.features.access.create_acl(rule).await
     }

@@ -7,14 +7,13 @@ use crate::{
     ObjectStorage, Process, Recovered, Status, Timekeeping,
 };
 use pilgrimage_api::v1::{
-    Autoscaler, AutoscalerHistory, AutoscalerPolicy, ClusterLevel, FindingDetails,
-    KafkaTransactionList,
+    Autoscaler, AutoscalerHistory, AutoscalerPolicy, ClusterLevel, KafkaTransactionList,
 };
 use pilgrimage_core::types::{BrokerId, NodeId, Partition, PartitionRecord, TopicName};
 use pilgrimage_node::replica::DamagedRange;
 
 impl Broker {
-    #[doc(hidden)]
+    /// Whether this node has returned with a new disk, and cannot stand in for its former self yet.
     pub fn is_refilling(&self) -> bool {
         self.features.admin.is_refilling()
     }
@@ -42,11 +41,6 @@ impl Broker {
     /// The cluster, as this node knows it and as the others say when they are asked now.
     pub async fn cluster(&self) -> ClusterStatus {
         self.features.admin.cluster().await
-    }
-
-    /// The health findings of [`cluster`](Self::cluster) with their kinds, the most severe first.
-    pub async fn findings(&self) -> Vec<FindingDetails> {
-        self.features.admin.cluster_report().await.1
     }
 
     /// The partitions of which a node has a copy, by topic and number, and whether there are more.

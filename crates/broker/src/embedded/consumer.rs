@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use uuid::Uuid;
-
-use crate::released::GroupError;
+use crate::GroupError;
 use crate::{Broker, FinishedOffsets, Place, Poll, Skipped};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::record::largest_compressed_in;
@@ -113,10 +111,8 @@ impl Consumer {
     where
         W: Future<Output = Result<(), E>>,
     {
-        let records = self.poll(wait).await?;
-        let count = records.len();
-        let worked = member::process(self, async { work(records).await }).await;
-        worked.map(|()| count).map_err(ConsumerError::Work)
+        let worked = member::page(self, wait, work).await?;
+        worked.map_err(ConsumerError::Work)
     }
 
     /// Keeps the member's session alive between polls. It commits nothing and gives up no partition.
@@ -158,20 +154,7 @@ impl Consumer {
     /// # Errors
     /// See [`GroupError`].
     pub async fn leave(self) -> Result<(), GroupError> {
-        let Some((id, generation)) = self.member() else {
-            return Ok(());
-        };
-        let member = Some((id, generation));
-        let committed = match self.next.is_empty() {
-            true => Ok(()),
-            false => self.broker.commit(&self.group, member, &self.next).await,
-        };
-        if self.request.instance.is_some() {
-            return committed;
-        }
-        // Others need not wait for what it has until it is missed, whatever became of the commit.
-        let left = self.broker.leave_group(&self.group, id).await;
-        committed.and(left)
+        member::leave(self).await
     }
 }
 
@@ -179,18 +162,15 @@ impl Consumer {
 impl Member for Consumer {
     type Record = GroupRecord;
     type Position = Place;
+    type Id = MemberId;
     type Error = GroupError;
 
     async fn send_poll(
         &mut self,
-        commits: bool,
+        commit: Vec<Place>,
         wait: Duration,
     ) -> Result<Vec<GroupRecord>, GroupError> {
-        self.request.commit = if commits {
-            self.next.clone()
-        } else {
-            Vec::new()
-        };
+        self.request.commit = commit;
         self.request.wait = wait;
         let polled = self.broker.poll(&self.group, &self.request).await?;
         let decompression = &self.broker.features.budgets.decompression;
@@ -207,6 +187,24 @@ impl Member for Consumer {
         self.heartbeat().await
     }
 
+    async fn send_commit(&self, commit: Vec<Place>) -> Result<(), GroupError> {
+        self.broker
+            .commit(&self.group, self.member(), &commit)
+            .await
+    }
+
+    async fn send_leave(&self, id: MemberId) -> Result<(), GroupError> {
+        self.broker.leave_group(&self.group, id).await
+    }
+
+    fn id(&self) -> Option<MemberId> {
+        self.member().map(|(id, _)| id)
+    }
+
+    fn is_static(&self) -> bool {
+        self.request.instance.is_some()
+    }
+
     fn code(error: &GroupError) -> Option<Code> {
         Some(error.code())
     }
@@ -220,7 +218,7 @@ impl Member for Consumer {
     }
 
     fn forget(&mut self) {
-        self.request.member = MemberId(Uuid::new_v4().as_u64_pair().0);
+        self.request.member = MemberId(rand::random());
         self.request.generation = 0;
     }
 }

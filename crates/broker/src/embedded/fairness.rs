@@ -1,6 +1,6 @@
 //! The embedded API for fair and paused queues.
 
-use crate::released::GroupError;
+use crate::GroupError;
 use crate::{Broker, FairnessPatch, QueueControls};
 use pilgrimage_api::v1::KeyBacklogs;
 use pilgrimage_core::types::GroupName;
@@ -15,7 +15,7 @@ impl Broker {
         queue: &GroupName,
         patch: FairnessPatch,
     ) -> Result<(), GroupError> {
-        Ok(self.features.queues.set_fairness(queue, patch).await?)
+        self.features.queues.set_fairness(queue, patch).await
     }
 
     /// Makes a queue look empty until it is resumed. Writes and acknowledgements continue.
@@ -23,7 +23,7 @@ impl Broker {
     /// # Errors
     /// See [`GroupError`].
     pub async fn pause_queue(&self, queue: &GroupName) -> Result<(), GroupError> {
-        Ok(self.features.queues.set_paused(queue, true).await?)
+        self.features.queues.set_paused(queue, true).await
     }
 
     /// Ends a queue's pause, and wakes its waiting consumers.
@@ -31,7 +31,7 @@ impl Broker {
     /// # Errors
     /// See [`GroupError`].
     pub async fn resume_queue(&self, queue: &GroupName) -> Result<(), GroupError> {
-        Ok(self.features.queues.set_paused(queue, false).await?)
+        self.features.queues.set_paused(queue, false).await
     }
 
     /// The fairness, the limits and the pause of a queue.
@@ -42,7 +42,7 @@ impl Broker {
         let queues = &self.features.queues;
         // This refuses a missing queue.
         queues.queue_settings(queue).await?;
-        Ok(queues.controls(queue).await?)
+        queues.controls(queue).await
     }
 
     /// The 100 keys with the most waiting messages, and the limits that hold them back.
@@ -50,6 +50,6 @@ impl Broker {
     /// # Errors
     /// See [`GroupError`].
     pub async fn queue_keys(&self, queue: &GroupName) -> Result<KeyBacklogs, GroupError> {
-        Ok(self.features.queues.keys(queue).await?)
+        self.features.queues.keys(queue).await
     }
 }

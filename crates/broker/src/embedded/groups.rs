@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::released::GroupError;
+use crate::GroupError;
 use crate::{
     Acquire, Broker, From, GroupDescription, Lags, Listed, ListedGroup, ListedQueue, Message,
     OffsetReset, Page, Place, Poll, Polled, QueueDescription, QueueMessages, ResetOffsets,
@@ -13,6 +13,7 @@ use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
 use pilgrimage_engine::group::MemberId;
 use pilgrimage_engine::queue::{Action, LockLost, Settings, Token};
+use pilgrimage_messaging::dead_letters::Portion;
 
 impl Broker {
     /// Keeps that everything before these places is finished: as a member, or for a group without
@@ -26,7 +27,7 @@ impl Broker {
         member: Option<(MemberId, u64)>,
         places: &[Place],
     ) -> Result<(), GroupError> {
-        Ok(self.features.groups.commit(group, member, places).await?)
+        self.features.groups.commit(group, member, places).await
     }
 
     /// Shows that a member lives, as often as `every` says, until the sender of `who` is dropped: its client
@@ -45,7 +46,7 @@ impl Broker {
     /// # Errors
     /// See [`GroupError`].
     pub async fn leave_group(&self, group: &GroupName, member: MemberId) -> Result<(), GroupError> {
-        Ok(self.features.groups.leave_group(group, member).await?)
+        self.features.groups.leave_group(group, member).await
     }
 
     /// Who is in the group, who has what, and how far it is.
@@ -53,7 +54,7 @@ impl Broker {
     /// # Errors
     /// See [`GroupError`].
     pub async fn describe_group(&self, group: &GroupName) -> Result<GroupDescription, GroupError> {
-        Ok(self.features.groups.describe_group(group).await?)
+        self.features.groups.describe_group(group).await
     }
 
     /// Forgets how far a group is in a topic; without a topic, forgets the group.
@@ -65,7 +66,7 @@ impl Broker {
         group: &GroupName,
         topic: Option<&TopicName>,
     ) -> Result<(), GroupError> {
-        Ok(self.features.groups.delete_group(group, topic).await?)
+        self.features.groups.delete_group(group, topic).await
     }
 
     /// Records for a member of `group`. It joins with its first poll; a group that does not exist is
@@ -98,8 +99,23 @@ impl Broker {
     /// begins at `start`. Topics that do not exist are made. Answers whether the queue is new.
     ///
     /// # Errors
-    /// See [`GroupError`].
+    /// See [`GroupError`]. It refuses to remove a topic in which the queue has unfinished messages or pending letters.
     pub async fn put_queue(
+        &self,
+        queue: &GroupName,
+        settings: Settings,
+        start: From,
+    ) -> Result<bool, GroupError> {
+        let letters = &self.features.dead_letters;
+        letters.check_nothing_left(queue, &settings).await?;
+        self.force_put_queue(queue, settings, start).await
+    }
+
+    /// As [`put_queue`](Self::put_queue), and gives up what is unfinished in the topics that it removes.
+    ///
+    /// # Errors
+    /// See [`GroupError`].
+    pub async fn force_put_queue(
         &self,
         queue: &GroupName,
         settings: Settings,
@@ -109,7 +125,6 @@ impl Broker {
             .queues
             .put_queue(queue, settings.into(), start)
             .await
-            .map_err(Into::into)
     }
 
     /// As [`put_queue`](Self::put_queue), with `latest_per_key`: a newer record replaces its key's undelivered
@@ -128,6 +143,8 @@ impl Broker {
             latest_per_key: Some(true),
             ..settings.into()
         };
+        let letters = &self.features.dead_letters;
+        letters.check_nothing_left(queue, &change.settings).await?;
         let is_new = queues.put_queue(queue, change, start).await?;
         for topic in &topics {
             let required = queues.reminder_topics.require_one_key_form(topic).await;
@@ -161,7 +178,7 @@ impl Broker {
     /// # Errors
     /// See [`GroupError`].
     pub async fn describe_queue(&self, queue: &GroupName) -> Result<QueueDescription, GroupError> {
-        Ok(self.features.queues.describe_queue(queue).await?)
+        self.features.queues.describe_queue(queue).await
     }
 
     /// Forgets a queue. Its topics stay as they are.
@@ -169,7 +186,7 @@ impl Broker {
     /// # Errors
     /// See [`GroupError`].
     pub async fn delete_queue(&self, queue: &GroupName) -> Result<(), GroupError> {
-        Ok(self.features.queues.delete_queue(queue).await?)
+        self.features.queues.delete_queue(queue).await
     }
 
     /// Messages for one consumer, which has them to itself until their lock ends: it accepts,
@@ -194,7 +211,7 @@ impl Broker {
         queue: &GroupName,
         actions: Vec<(Token, Action)>,
     ) -> Result<Vec<Result<(), LockLost>>, GroupError> {
-        Ok(self.features.deliveries.acknowledge(queue, actions).await?)
+        self.features.deliveries.acknowledge(queue, actions).await
     }
 
     /// The newest dead letters of a queue, at most `limit` and 16 MiB of them, the oldest first, each with its
@@ -209,7 +226,7 @@ impl Broker {
         queue: &GroupName,
         limit: usize,
     ) -> Result<Option<Vec<(Partition, StoredRecord)>>, GroupError> {
-        Ok(self.features.dead_letters.list(queue, None, limit).await?)
+        self.features.dead_letters.list(queue, None, limit).await
     }
 
     /// Sends the dead letters of a queue back to the topics that they came from, at most `max` of
@@ -217,14 +234,14 @@ impl Broker {
     ///
     /// # Errors
     /// See [`GroupError`]; then none was sent back. Where something fails after some were, the answer is
-    /// how many: ask again for the others. Letters whose topic does not exist any more, or whose topic's
+    /// how many: ask again for the others. Letters whose topic is missing or no longer consumed, or whose topic's
     /// schema refuses them, wait behind all others: if nothing else was to be sent back, that is the error.
     pub async fn redrive(&self, queue: &GroupName, max: usize) -> Result<usize, GroupError> {
-        self.features
-            .dead_letters
-            .redrive(queue, max, &|_, _| true)
-            .await
-            .map_err(Into::into)
+        let letters = &self.features.dead_letters;
+        let topics = self.features.queues.queue_settings(queue).await?.topics;
+        let is_consumed = |topic: &TopicName, _| topics.contains(topic);
+        let redriven = letters.redrive(queue, max, Portion::Whole, &is_consumed);
+        Ok(redriven.await?.sent)
     }
 
     /// The operations on single messages of a queue.
@@ -265,7 +282,7 @@ impl Broker {
         group: &GroupName,
         reset: &ResetOffsets,
     ) -> Result<Vec<OffsetReset>, GroupError> {
-        Ok(self.features.consumers.reset_group(group, reset).await?)
+        self.features.consumers.reset_group(group, reset).await
     }
 
     /// As [`reset_group`](Self::reset_group), if the group's offsets are still what they were when it was
@@ -280,7 +297,7 @@ impl Broker {
         reset: &ResetOffsets,
     ) -> Result<Vec<OffsetReset>, GroupError> {
         let consumers = &self.features.consumers;
-        Ok(consumers.reset_group_as_seen(group, seen, reset).await?)
+        consumers.reset_group_as_seen(group, seen, reset).await
     }
 
     /// Moves a queue to another position, which invalidates the tokens in flight. Returns what was set;
@@ -293,6 +310,6 @@ impl Broker {
         queue: &GroupName,
         reset: &ResetOffsets,
     ) -> Result<Vec<OffsetReset>, GroupError> {
-        Ok(self.features.consumers.reset_queue(queue, reset).await?)
+        self.features.consumers.reset_queue(queue, reset).await
     }
 }

@@ -23,7 +23,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::{Broker, ConsumeError, FetchError, From as ReadFrom, Placed, TopicDescription};
-use crate::released::{ProduceError, TopicError};
+use crate::{ProduceError, TopicError};
 use pilgrimage_api::v1::DEFAULT_GROUP;
 use pilgrimage_core::record::{Record, StoredRecord};
 use pilgrimage_core::types::{Acks, FetchPosition, InvalidName, Partition, TopicName, TopicPatch};
@@ -108,7 +108,8 @@ impl Broker {
         Ok(next.map(|(_, record)| record))
     }
 
-    /// Every message of the topic from `from` on, as it comes. Each subscription reads for itself.
+    /// Every message of the topic from `from` on, as it comes, except for redriven copies. Each subscription reads
+    /// for itself.
     ///
     /// # Errors
     /// See [`FetchError`].
@@ -198,7 +199,7 @@ impl Subscription {
                     .broker
                     .features
                     .reader
-                    .records_from(&self.topic, partition, at, FETCH_BYTES)
+                    .originals_from(&self.topic, partition, at, FETCH_BYTES)
                     .await;
                 match read {
                     // Who has read nothing there yet misses nothing.

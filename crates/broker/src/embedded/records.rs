@@ -5,11 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 
-use crate::released::{GroupError, ProduceError, TopicError};
+use crate::positions::{Consumption, Delivery};
 use crate::{
     Broker, ConsumeError, Elsewhere, FetchError, Fetched, From, Once, Passed, PassedAnswer,
     PassedRequest, Placed, Produce, Produced, RecordList, Source, Transacted, TransactionRequest,
 };
+use crate::{GroupError, ProduceError, TopicError};
 use pilgrimage_cluster::Body;
 use pilgrimage_core::record::{Batch, Producer, Record, StoredRecord};
 use pilgrimage_core::types::{
@@ -50,11 +51,7 @@ impl Broker {
         records: Vec<(Option<Partition>, Record)>,
         how: &Produce,
     ) -> Result<Produced, ProduceError> {
-        self.features
-            .writer
-            .produce_once(topic, records, how)
-            .await
-            .map_err(Into::into)
+        self.features.writer.produce_once(topic, records, how).await
     }
 
     /// As [`produce_once`](Self::produce_once), and stores JSON keys and values in the wire format of the
@@ -74,7 +71,7 @@ impl Broker {
             .check_records(topic, records, true)
             .await?;
         let writer = &self.features.writer;
-        Ok(writer.produce_checked(topic, checked, how, None).await?)
+        writer.produce_checked(topic, checked, how, None).await
     }
 
     /// Appends batches as they are, all to one partition and together or not at all. Their
@@ -94,7 +91,6 @@ impl Broker {
             .writer
             .produce_batches(topic, partition, batches, how, false)
             .await
-            .map_err(Into::into)
     }
 
     /// The requests that other nodes pass on to this one from now on. They are refused until somebody asks for
@@ -131,7 +127,7 @@ impl Broker {
         request: PassedRequest,
         body: Body,
     ) -> Result<(PassedAnswer, Bytes), ProduceError> {
-        Ok(self.features.writer.pass_on(there, request, body).await?)
+        self.features.writer.pass_on(there, request, body).await
     }
 
     /// An identity for a producer that counts what it sends: nobody else has it, in the life of
@@ -140,7 +136,7 @@ impl Broker {
     /// # Errors
     /// When the metadata cannot be written.
     pub async fn new_producer(&self) -> Result<Producer, TopicError> {
-        Ok(self.features.writer.new_producer().await?)
+        self.features.writer.new_producer().await
     }
 
     /// Begins a list whose records go to their leaders as they come; `once` says whether it has an idempotency key.
@@ -171,7 +167,6 @@ impl Broker {
             .transactions
             .transact_with(request, false, None, false)
             .await
-            .map_err(Into::into)
     }
 
     /// As [`transact`](Self::transact), and encodes the records as [`produce_encoded`](Self::produce_encoded) does.
@@ -186,7 +181,6 @@ impl Broker {
             .transactions
             .transact_with(request, true, None, false)
             .await
-            .map_err(Into::into)
     }
 
     /// The offset at which a reader that begins at `from` begins.
@@ -323,9 +317,15 @@ impl Broker {
         group: &str,
         wait: Duration,
     ) -> Result<Option<(Partition, StoredRecord)>, ConsumeError> {
-        self.features
-            .reader
-            .consume_as(broker, topic, group, wait)
-            .await
+        let consumption = Consumption {
+            broker,
+            topic,
+            group,
+        };
+        let reader = &self.features.reader;
+        let next = reader
+            .consume(&consumption, Delivery::AtMostOnce, wait)
+            .await?;
+        Ok(next.map(|(receipt, stored)| (receipt.partition, stored)))
     }
 }

@@ -307,8 +307,7 @@ impl Broker {
     /// The latest committed record with this key in a compacted topic, and its partition. None if there is no
     /// such record, or if it is a tombstone. If the topic has a key subject, the key may be JSON or encoded.
     ///
-    /// Without `partition`, the key's hash chooses it, as for a record that names none. If the key has no record
-    /// there and the topic has grown, the partitions that it had before are searched too.
+    /// Without `partition`, all partitions are searched, because a producer may have chosen any.
     ///
     /// # Errors
     /// See [`LookupError`].

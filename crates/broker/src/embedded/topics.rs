@@ -1,13 +1,12 @@
 //! The embedded API for topics, their compaction and their encryption.
 
-use crate::released::TopicError;
+use crate::TopicError;
 use crate::{Broker, PartitionStatus, TopicDescription};
 use pilgrimage_api::v1::{
     Compacted, CompactionStatus, Encryption, RewrappedKeys, RotatedKeys, TopicEncryption,
 };
 use pilgrimage_core::types::{
-    CleanupPatch, CleanupSettings, LeaderEpoch, Offset, Partition, TopicConfig, TopicConfigPatch,
-    TopicName, TopicPatch,
+    CleanupSettings, LeaderEpoch, Offset, Partition, TopicConfig, TopicName, TopicPatch,
 };
 use pilgrimage_metadata::EncryptionError;
 
@@ -17,7 +16,7 @@ impl Broker {
     /// # Errors
     /// [`TopicError::NotFound`].
     pub async fn topic(&self, name: &TopicName) -> Result<TopicDescription, TopicError> {
-        Ok(self.features.topics.topic(name).await?)
+        self.features.topics.topic(name).await
     }
 
     /// The cleanup settings of a topic that was described; the defaults if it has been deleted since.
@@ -46,7 +45,7 @@ impl Broker {
     /// # Errors
     /// [`TopicError::NotFound`].
     pub async fn partitions(&self, name: &TopicName) -> Result<Vec<PartitionStatus>, TopicError> {
-        Ok(self.features.topics.partitions(name).await?)
+        self.features.topics.partitions(name).await
     }
 
     /// Deletes the records of a partition below `before`; returns the first offset that is left.
@@ -59,7 +58,7 @@ impl Broker {
         partition: Partition,
         before: Offset,
     ) -> Result<Offset, TopicError> {
-        Ok(self.features.topics.trim(topic, partition, before).await?)
+        self.features.topics.trim(topic, partition, before).await
     }
 
     /// As [`trim`](Self::trim), without waiting for dead letters that are still being copied. They are lost.
@@ -76,7 +75,6 @@ impl Broker {
             .topics
             .force_trim(topic, partition, before)
             .await
-            .map_err(Into::into)
     }
 
     /// Base URL of the node that leads the partition, if that is another one that clients can reach; and its epoch.
@@ -98,33 +96,19 @@ impl Broker {
         name: &TopicName,
         patch: &TopicPatch,
     ) -> Result<(bool, TopicDescription), TopicError> {
-        Ok(self.features.topics.put_topic(name, patch).await?)
+        self.features.topics.put_topic(name, patch).await
     }
 
-    /// As [`put_topic`](Self::put_topic), with cleanup settings. The topic never exists without them.
-    ///
-    /// # Errors
-    /// See [`TopicError`].
-    pub async fn put_topic_with_cleanup(
-        &self,
-        name: &TopicName,
-        patch: &TopicPatch,
-        cleanup: &CleanupPatch,
-    ) -> Result<(bool, TopicDescription), TopicError> {
-        self.put_topic_with(name, &(patch.clone(), *cleanup).into())
-            .await
-    }
-
-    /// As [`put_topic`](Self::put_topic), with any settings. The topic never exists without all of them.
+    /// The same as [`put_topic`](Self::put_topic).
     ///
     /// # Errors
     /// See [`TopicError`].
     pub async fn put_topic_with(
         &self,
         name: &TopicName,
-        patch: &TopicConfigPatch,
+        patch: &TopicPatch,
     ) -> Result<(bool, TopicDescription), TopicError> {
-        Ok(self.features.topics.put_topic_with(name, patch).await?)
+        self.features.topics.put_topic(name, patch).await
     }
 
     /// Changes a topic's settings.
@@ -136,33 +120,19 @@ impl Broker {
         name: &TopicName,
         patch: &TopicPatch,
     ) -> Result<TopicDescription, TopicError> {
-        Ok(self.features.topics.alter_topic(name, patch).await?)
+        self.features.topics.alter_topic(name, patch).await
     }
 
-    /// As [`alter_topic`](Self::alter_topic), with cleanup settings. All settings change, or none.
-    ///
-    /// # Errors
-    /// See [`TopicError`].
-    pub async fn alter_topic_with_cleanup(
-        &self,
-        name: &TopicName,
-        patch: &TopicPatch,
-        cleanup: &CleanupPatch,
-    ) -> Result<TopicDescription, TopicError> {
-        self.alter_topic_with(name, &(patch.clone(), *cleanup).into())
-            .await
-    }
-
-    /// As [`alter_topic`](Self::alter_topic), with any settings. All of them change, or none.
+    /// The same as [`alter_topic`](Self::alter_topic).
     ///
     /// # Errors
     /// See [`TopicError`].
     pub async fn alter_topic_with(
         &self,
         name: &TopicName,
-        patch: &TopicConfigPatch,
+        patch: &TopicPatch,
     ) -> Result<TopicDescription, TopicError> {
-        Ok(self.features.topics.alter_topic_with(name, patch).await?)
+        self.features.topics.alter_topic(name, patch).await
     }
 
     /// Deletes a topic and all its records. Other nodes delete their copies a moment later.
@@ -170,7 +140,7 @@ impl Broker {
     /// # Errors
     /// See [`TopicError`].
     pub async fn delete_topic(&self, name: &TopicName) -> Result<(), TopicError> {
-        Ok(self.features.topics.delete_topic(name).await?)
+        self.features.topics.delete_topic(name).await
     }
 
     /// Seals the active segments of a compacted topic and compacts all its partitions, wherever they are led.
@@ -179,7 +149,7 @@ impl Broker {
     /// [`TopicError::Settings`] if the topic is not compacted. Otherwise the first error of a partition: the
     /// others are compacted anyway, and a retry is harmless.
     pub async fn compact_topic(&self, name: &TopicName) -> Result<Compacted, TopicError> {
-        Ok(self.features.compaction.compact_topic(name).await?)
+        self.features.compaction.compact_topic(name).await
     }
 
     /// What compaction has done to a topic; none if the topic is not compacted.
@@ -190,7 +160,7 @@ impl Broker {
         &self,
         name: &TopicName,
     ) -> Result<Option<CompactionStatus>, TopicError> {
-        Ok(self.features.compaction.compaction_status(name).await?)
+        self.features.compaction.compaction_status(name).await
     }
 
     /// Whether the cluster encrypts new records, and which master keys it and its nodes have.
@@ -203,7 +173,7 @@ impl Broker {
     /// # Errors
     /// See [`TopicError`].
     pub async fn topic_encryption(&self, name: &TopicName) -> Result<TopicEncryption, TopicError> {
-        Ok(self.features.encryption.topic_encryption(name).await?)
+        self.features.encryption.topic_encryption(name).await
     }
 
     /// Starts a new data key for one topic, or for all. Stored records keep their keys.

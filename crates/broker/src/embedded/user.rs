@@ -1,10 +1,10 @@
 //! The embedded API with the rights of one caller.
 
-use crate::released::{GroupError, ProduceError, TopicError};
 use crate::{
     AccessError, Acquire, Broker, ConsumeError, FetchError, Fetched, LookupError, Message, Once,
     Place, Placed, Poll, Polled, Produce, Produced, TopicDescription,
 };
+use crate::{GroupError, ProduceError, TopicError};
 use pilgrimage_api::v1::{Identity, IssuedToken, NewToken, PasswordChange};
 use pilgrimage_core::auth::{AuthError, Operation, Resource, Scope};
 use pilgrimage_core::record::{Record, StoredRecord};
@@ -268,8 +268,7 @@ impl UserBroker {
         acquire: &Acquire,
     ) -> Result<Vec<Message>, AccessError<GroupError>> {
         self.user.authorize_group(queue).await?;
-        let allowed = self.user.authorize_acquire(queue, acquire).await;
-        allowed.map_err(released)?;
+        self.user.authorize_acquire(queue, acquire).await?;
         let messages = self
             .broker
             .acquire(queue, acquire)
@@ -289,17 +288,12 @@ impl UserBroker {
         queue: &GroupName,
         actions: Vec<(Token, Action)>,
     ) -> Result<Vec<Result<(), LockLost>>, AccessError<GroupError>> {
-        let allowed = self.user.authorize_acknowledge(queue).await;
-        allowed.map_err(released)?;
+        self.user.authorize_acknowledge(queue).await?;
         self.broker
             .acknowledge(queue, actions)
             .await
             .map_err(AccessError::Broker)
     }
-}
-
-fn released(error: AccessError<crate::GroupError>) -> AccessError<GroupError> {
-    error.map_either(AccessError::Auth, |it| AccessError::Broker(it.into()))
 }
 
 fn name(topic: &str) -> Result<TopicName, AuthError> {

@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 
-use crate::released::GroupError;
+use crate::GroupError;
 use crate::{Acquire, Broker, From, Message};
-use pilgrimage_core::tasks::{Panics, Verdict, retry_while_locked, under_lock};
+use pilgrimage_core::tasks::worker::{self, Pipeline, QueueWorker, Verdicts};
+use pilgrimage_core::tasks::{Verdict, retry_while_locked};
 use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::{Action, Settings, Token};
-
-/// The verdict of a handler, or the text of its error.
-type Handled = Result<Verdict, String>;
 
 /// Takes messages of a queue. What it has when it dies comes again, to whoever asks.
 #[derive(Debug)]
@@ -22,10 +20,7 @@ pub struct Worker {
     queue: GroupName,
     request: Acquire,
     is_pipelined: bool,
-    /// The verdicts that go with the next acquire, and the shortest lock of their messages.
-    unsent: Vec<(Token, Option<Handled>)>,
-    lock: Duration,
-    lost: usize,
+    pipeline: Pipeline<Token>,
 }
 
 impl Broker {
@@ -42,9 +37,7 @@ impl Broker {
                 make: Some((settings, From::Earliest)),
             },
             is_pipelined: false,
-            unsent: Vec::new(),
-            lock: Duration::ZERO,
-            lost: 0,
+            pipeline: Pipeline::default(),
         }
     }
 }
@@ -66,7 +59,7 @@ impl Worker {
 
     /// How many of the messages that a [`pipelined`](Self::pipelined) worker has counted had lost their locks.
     pub fn lost(&self) -> usize {
-        self.lost
+        self.pipeline.lost
     }
 
     /// Sends the verdicts that a [`pipelined`](Self::pipelined) worker has left. Call it before you drop the worker,
@@ -75,13 +68,7 @@ impl Worker {
     /// # Errors
     /// See [`GroupError`]. What could not be acknowledged comes again.
     pub async fn flush(&mut self) -> Result<(), GroupError> {
-        if self.unsent.is_empty() {
-            return Ok(());
-        }
-        let finished = self.acknowledge(self.unsent.clone(), self.lock).await;
-        let sent = std::mem::take(&mut self.unsent).len();
-        self.lost += sent - finished?;
-        Ok(())
+        worker::flush(self).await
     }
 
     /// Waits up to `wait` for messages, at most `at_once`, and has `work` done for all of them at the
@@ -123,61 +110,10 @@ impl Worker {
         W: Future<Output = Result<Verdict, E>>,
         E: Display,
     {
-        let mut panics = Panics::default();
-        let work = |message| panics.catch(&work, message);
-        (self.request.max, self.request.wait) = (at_once.max(1), wait);
-        let messages = self.take().await?;
-        let Some(lock) = messages.iter().map(|message| message.lock).min() else {
-            return Ok(0);
-        };
-        let messages = messages.into_iter();
-        let messages = messages.map(|message| (message.token, message));
-        let acknowledge = |told| self.acknowledge(told, lock);
-        let working = under_lock(
-            messages.collect(),
-            lock,
-            self.is_pipelined,
-            work,
-            acknowledge,
-        );
-        let worked = working.await;
-        let finished = worked.map(|(finished, unsent)| {
-            (self.unsent, self.lock) = (unsent, lock);
-            finished
-        });
-        if let Some(panic) = panics.first() {
-            // No further call may come to send these verdicts.
-            let _ = self.flush().await;
-            std::panic::resume_unwind(panic);
-        }
-        finished
+        worker::try_each(self, at_once, wait, work).await
     }
 
-    async fn take(&mut self) -> Result<Vec<Message>, GroupError> {
-        if !self.unsent.is_empty() {
-            let actions = self.actions(self.unsent.clone(), self.lock).await;
-            let (deliveries, stop) = (
-                &self.broker.features.deliveries,
-                self.broker.node().tasks().stopping(),
-            );
-            let exchanged = deliveries
-                .exchange(&self.queue, actions, &self.request, &stop)
-                .await;
-            if let Ok(exchanged) = exchanged {
-                self.unsent.clear();
-                self.lost += exchanged.results.iter().filter(|it| it.is_err()).count();
-                return Ok(exchanged.acquired?.0);
-            }
-            self.flush().await?;
-        }
-        self.broker.acquire(&self.queue, &self.request).await
-    }
-
-    async fn actions(
-        &self,
-        told: Vec<(Token, Option<Handled>)>,
-        lock: Duration,
-    ) -> Vec<(Token, Action)> {
+    async fn actions(&self, told: Verdicts<Token>, lock: Duration) -> Vec<(Token, Action)> {
         let settings = match told.iter().any(|(_, it)| matches!(it, Some(Err(_)))) {
             // If this fails, the message dies without its reason, but the others are still acknowledged.
             true => self
@@ -208,10 +144,40 @@ impl Worker {
         });
         actions.collect()
     }
+}
+
+#[doc(hidden)]
+impl QueueWorker for Worker {
+    type Message = Message;
+    type Token = Token;
+    type Error = GroupError;
+
+    async fn acquire(&mut self, max: usize, wait: Duration) -> Result<Vec<Message>, GroupError> {
+        (self.request.max, self.request.wait) = (max, wait);
+        if !self.pipeline.unsent.is_empty() {
+            let actions = self
+                .actions(self.pipeline.unsent.clone(), self.pipeline.lock)
+                .await;
+            let (deliveries, stop) = (
+                &self.broker.features.deliveries,
+                self.broker.node().tasks().stopping(),
+            );
+            let exchanged = deliveries
+                .exchange(&self.queue, actions, &self.request, &stop)
+                .await;
+            if let Ok(exchanged) = exchanged {
+                self.pipeline.unsent.clear();
+                self.pipeline.lost += exchanged.results.iter().filter(|it| it.is_err()).count();
+                return Ok(exchanged.acquired?.0);
+            }
+            self.flush().await?;
+        }
+        self.broker.acquire(&self.queue, &self.request).await
+    }
 
     async fn acknowledge(
         &self,
-        told: Vec<(Token, Option<Handled>)>,
+        told: Verdicts<Token>,
         lock: Duration,
     ) -> Result<usize, GroupError> {
         let ended: Vec<bool> = told.iter().map(|(_, verdict)| verdict.is_some()).collect();
@@ -224,5 +190,21 @@ impl Worker {
         Ok(counted
             .filter(|(answer, ended)| *ended && answer.is_ok())
             .count())
+    }
+
+    fn token(message: &Message) -> Token {
+        message.token
+    }
+
+    fn lock(message: &Message) -> Duration {
+        message.lock
+    }
+
+    fn keeps_last(&self, _: Duration) -> bool {
+        self.is_pipelined
+    }
+
+    fn pipeline(&mut self) -> &mut Pipeline<Token> {
+        &mut self.pipeline
     }
 }

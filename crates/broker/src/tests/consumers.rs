@@ -23,7 +23,7 @@ use uuid::Uuid;
 use super::*;
 use pilgrimage_core::types::{GroupName, Timestamp, TopicId};
 use pilgrimage_engine::queue::{Action, Settings};
-use pilgrimage_messaging::coordinators::released::Denial;
+use pilgrimage_messaging::coordinators::error::Denial;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -210,7 +210,9 @@ async fn dead_letters_are_sent_back_once_each_whatever_happens_to_the_topics() {
     let broker = open(dir.path()).await;
     let letters: TopicName = "dead".parse().unwrap();
     let jobs: TopicName = "jobs".parse().unwrap();
+    let elsewhere: TopicName = "elsewhere".parse().unwrap();
     let queue = queue(&broker, |settings| {
+        settings.topics.insert(elsewhere.clone());
         settings.dead_letter = Some(letters.clone())
     })
     .await;
@@ -255,11 +257,6 @@ async fn dead_letters_are_sent_back_once_each_whatever_happens_to_the_topics() {
         .await
         .unwrap();
     let mut letter = records(std::mem::take(&mut other.batches)).remove(0);
-    let elsewhere: TopicName = "elsewhere".parse().unwrap();
-    broker
-        .put_topic(&elsewhere, &TopicPatch::default())
-        .await
-        .unwrap();
     letter.headers[1].1 = "elsewhere".into();
     broker.send_message("dead", letter).await.unwrap();
     assert_eq!(broker.redrive(&queue, 10).await.unwrap(), 1);

@@ -6,21 +6,22 @@ use std::pin::pin;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use serde_json::value::RawValue;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::acquire::Delivery;
 use super::deadline::Deadline;
 use super::worker::{Fault, Shutdown};
 use super::{JobOutcome, JobWorker, Jobs, RunningJob, StopReason, progress};
-use crate::acknowledgements::{Acknowledgements, STACK_BYTES};
+use crate::acknowledgements::{Acknowledgements, STACK_BYTES, shortened};
 use crate::worker::EXCHANGE_LOCK_MIN;
 use crate::{ClientError, unexpected};
-use pilgrimage_api::v1::{JobCompletionFields, JobId};
+use pilgrimage_api::v1::{JobCompletion, JobId};
 use pilgrimage_core::tasks::{Panics, Verdict, retry_while_locked, under_lock};
-use pilgrimage_core::types::{Capability, Code, limits};
+use pilgrimage_core::types::{Code, limits};
 
 /// A renewal is how a worker learns of a cancellation, so even a long lock is renewed this often.
 const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(2);
@@ -30,6 +31,8 @@ const CARRIED_RESULT_BYTES: usize = 256 * 1024;
 const ENDING_BYTES: usize = 512;
 /// How long a handler stays suspended while its worker finds out why the lock is lost.
 const CAUSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a result is retried after the grace period, which leaves time to accept its job without it.
+const LAST_RETRIES: Duration = Duration::from_secs(5);
 
 /// Gives the stack trace of a handler's error.
 pub(super) type StackOf<E> = fn(&E) -> Option<String>;
@@ -56,6 +59,7 @@ enum Ending {
 
 /// A cancelled job keeps its slot until it is released.
 const LOST: Ending = Ending::Handled(Verdict::Release(None));
+const ACCEPTED: Ending = Ending::Handled(Verdict::Accept);
 const INTERRUPTED: Ending = Ending::Snoozed {
     delay: Duration::ZERO,
     whole_key: false,
@@ -74,10 +78,6 @@ pub(super) struct Unsettled {
 pub(super) type Ran = Result<Option<Unsettled>, Fault>;
 
 impl Unsettled {
-    pub(super) fn is_result(&self) -> bool {
-        matches!(self.ending, Ending::Result { .. })
-    }
-
     /// The most that it adds to a request.
     pub(super) fn bytes(&self) -> usize {
         // An escape has six bytes.
@@ -108,15 +108,13 @@ impl Ending {
                 has_progress,
             } => {
                 let id = id.clone();
-                request.add_result(
-                    JobCompletionFields {
-                        token,
-                        id,
-                        value,
-                        has_progress,
-                    }
-                    .into(),
-                );
+                request.add_result(JobCompletion {
+                    token,
+                    id,
+                    value: Some(value),
+                    error: None,
+                    has_progress,
+                });
             }
             Self::Stored => {}
             Self::Handled(verdict) => request.add_verdict(token, Ok(verdict)),
@@ -265,7 +263,7 @@ impl<'a> Attempt<'a> {
         let job = RunningJob {
             id: self.id.clone(),
             message: delivery.message,
-            is_last_attempt: delivery.is_last_attempt,
+            is_last_attempt: Some(delivery.is_last_attempt),
             reporter: reporter.clone(),
             stop: stopped,
         };
@@ -283,7 +281,7 @@ impl<'a> Attempt<'a> {
                 () = self.lost.cancelled() => return stop(self.loss(), LOST),
                 Err(error) = &mut reporting => {
                     let reason = self.stop_reason(error.code()).await;
-                    return stop(reason, self.failed("progress", error));
+                    return stop(reason, self.progress_failed(error));
                 }
                 handled = timeout(limit, handling) => handled.unwrap_or_else(|_| {
                     let reason = format!("the handler exceeded its time limit of {limit:?}");
@@ -298,9 +296,17 @@ impl<'a> Attempt<'a> {
         self.deadline.on_handler_end();
         // A job's events end with the job, so its progress must be stored first.
         reporter.finish();
+        let has_succeeded = matches!(
+            handled,
+            Ok(JobOutcome::Done(_) | JobOutcome::DoneWithoutResult(_))
+        );
         let has_progress = match reporting.await {
             Ok(has_progress) => has_progress,
-            Err(error) => return self.failed("progress", error),
+            Err(error) if has_succeeded && error.code() != Some(Code::LockLost) => {
+                tracing::warn!(job = %self.id, %error, "cannot store the last progress of a job");
+                true
+            }
+            Err(error) => return self.progress_failed(error),
         };
         match handled {
             Ok(JobOutcome::Done(value)) => {
@@ -309,9 +315,10 @@ impl<'a> Attempt<'a> {
                         value,
                         has_progress,
                     },
-                    false => self.store(&value).await,
+                    false => self.store(value).await,
                 }
             }
+            Ok(JobOutcome::DoneWithoutResult(reason)) => self.store_error(reason).await,
             Ok(JobOutcome::Snooze { delay, whole_key }) => Ending::Snoozed { delay, whole_key },
             Ok(JobOutcome::Retry(delay)) => Ending::Handled(Verdict::Release(delay)),
             Ok(JobOutcome::Reject(reason)) => Ending::Handled(Verdict::Reject(reason)),
@@ -337,7 +344,7 @@ impl<'a> Attempt<'a> {
             let handled = handler(job).await.map_err(|error| Ending::Failed {
                 // The alternate form includes the causes of an `anyhow` error.
                 reason: format!("{error:#}"),
-                stack: stack_of(&error).filter(|_| self.has_history()),
+                stack: stack_of(&error),
             });
             let _ = keep.set(handled);
             Ok::<_, Infallible>(Verdict::Accept)
@@ -350,10 +357,6 @@ impl<'a> Attempt<'a> {
         kept.into_inner().unwrap_or(Ok(JobOutcome::Retry(None)))
     }
 
-    fn has_history(&self) -> bool {
-        self.worker.jobs.client.level.allows(Capability::JobHistory)
-    }
-
     fn loss(&self) -> StopReason {
         self.cause.get().copied().unwrap_or(StopReason::LockLost)
     }
@@ -364,52 +367,84 @@ impl<'a> Attempt<'a> {
             return StopReason::ProgressFailed;
         }
         // Only the response to a renewal names the cause.
-        if self.has_history() {
-            let _ = timeout(CAUSE_TIMEOUT, self.acknowledge(None)).await;
-        }
+        let _ = timeout(CAUSE_TIMEOUT, self.acknowledge(None)).await;
         self.loss()
     }
 
     async fn store_if_result(&self, ending: Ending) -> Ending {
         match ending {
-            Ending::Result { value, .. } => self.store(&value).await,
+            Ending::Result { value, .. } => self.store(value).await,
             other => other,
         }
     }
 
-    async fn store(&self, result: &RawValue) -> Ending {
-        let jobs = &self.worker.jobs;
-        let store = || jobs.store_result(&self.id, &self.token, result);
-        let patience = jobs.client.options.patience;
-        match retry_while_locked(patience, ClientError::retryable, store).await {
+    /// Whatever becomes of the result, the job is done, because running it again would repeat its effects.
+    async fn store(&self, result: Box<RawValue>) -> Ending {
+        match self.finish(Ok(result)).await {
             Ok(()) => Ending::Stored,
-            Err(error)
-                if matches!(error.code(), Some(Code::InvalidRecord))
-                    || error.status() == Some(413) =>
-            {
-                Ending::Handled(Verdict::Reject(reason("result", &error)))
-            }
-            Err(error) => self.failed("result", error),
+            Err(error) if refuses_value(&error) => self.store_error(reason("result", &error)).await,
+            Err(error) => self.accept_despite(error),
         }
     }
 
-    /// The ending of a job whose progress or result could not be stored.
-    fn failed(&self, what: &str, error: ClientError) -> Ending {
+    async fn store_error(&self, reason: String) -> Ending {
+        tracing::warn!(job = %self.id, reason, "a job is done without its result");
+        match self.finish(Err(shortened(reason))).await {
+            Ok(()) => Ending::Stored,
+            // Below cluster level 10, a node stores no reason.
+            Err(error) if refuses_value(&error) || error.code() == Some(Code::Conflict) => ACCEPTED,
+            Err(error) => self.accept_despite(error),
+        }
+    }
+
+    /// Retries for the client's patience, and then for as long as the lock is renewed, unless the worker must end.
+    async fn finish(&self, result: Result<Box<RawValue>, String>) -> Result<(), ClientError> {
+        let (jobs, began) = (&self.worker.jobs, Instant::now());
+        let goes_on = |error: &ClientError| {
+            is_outage(error)
+                && (!self.lost.is_cancelled() || began.elapsed() < jobs.client.options.patience)
+        };
+        let finish = || jobs.finish(&self.id, &self.token, result.clone());
+        let longest = Duration::from_millis(limits::QUEUE_DELAY_MS_MAX);
+        tokio::select! {
+            finished = retry_while_locked(longest, goes_on, finish) => finished,
+            () = self.shutdown.grace_over.cancelled().then(|()| sleep(LAST_RETRIES)) => {
+                let what = format!("store the result of job {}", self.id);
+                Err(ClientError::Timeout { what, after: began.elapsed() })
+            }
+        }
+    }
+
+    /// The ending of a job that has succeeded, and for which nothing could be stored.
+    fn accept_despite(&self, error: ClientError) -> Ending {
+        if error.code() == Some(Code::LockLost) {
+            return LOST;
+        }
+        tracing::warn!(job = %self.id, %error, "a job is done without its result");
+        // The following jobs would lose their results too.
+        if !is_outage(&error)
+            && !matches!(error, ClientError::Timeout { .. })
+            && error.code() != Some(Code::RecordNotFound)
+        {
+            let _ = self.fatal.set(error);
+        }
+        ACCEPTED
+    }
+
+    /// The ending of a job whose progress could not be stored.
+    fn progress_failed(&self, error: ClientError) -> Ending {
         if error.code() == Some(Code::LockLost) {
             return LOST;
         }
         // The job is not at fault, and must outlast any number of restarts of such a worker.
-        if matches!(error.status(), Some(401 | 403)) || error.code() == Some(Code::TopicNotFound) {
+        if matches!(error.status(), Some(401 | 403))
+            || matches!(error.code(), Some(Code::TopicNotFound | Code::Conflict))
+        {
             let _ = self.fatal.set(error);
             return INTERRUPTED;
         }
-        let reason = reason(what, &error);
-        // Such a node may be too old to snooze the job.
-        if matches!(error.code(), Some(Code::Conflict | Code::RouteNotFound)) {
-            let _ = self.fatal.set(error);
-        }
         Ending::Failed {
-            reason,
+            reason: reason("progress", &error),
             stack: None,
         }
     }
@@ -439,6 +474,17 @@ impl<'a> Attempt<'a> {
         }
         sent.map(|it| it.acknowledged)
     }
+}
+
+/// An offline partition counts too, because a result is worth waiting for its operator.
+fn is_outage(error: &ClientError) -> bool {
+    error.retryable() || error.status() == Some(503)
+}
+
+/// Whether the refusal concerns only this value.
+fn refuses_value(error: &ClientError) -> bool {
+    matches!(error.code(), Some(Code::InvalidRecord | Code::InvalidBody))
+        || error.status() == Some(413)
 }
 
 fn reason(what: &str, error: &ClientError) -> String {

@@ -24,13 +24,9 @@ impl Jobs {
         };
         let id = JobId::new(topic, NO_PARTITION, 0, 0);
         match self.send_progress(&id, NO_TOKEN, Vec::new(), None).await {
-            Err(ClientError::Problem { what, problem }) if problem.code == Code::RouteNotFound => {
-                let what = format!("jobs need nodes of version 0.7.0 or later: {what}");
-                Err(ClientError::Problem { what, problem })
-            }
             Err(error)
                 if error.retryable()
-                    || error.code() == Some(Code::Conflict)
+                    || matches!(error.code(), Some(Code::Conflict | Code::TopicNotFound))
                     || matches!(error.status(), Some(401 | 403)) =>
             {
                 Err(error)
@@ -67,7 +63,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_worker_outlasts_overload_and_acquires_nothing_if_it_cannot_store_results() {
-        for refusal in [Code::RouteNotFound, Code::Conflict, Code::Forbidden] {
+        for refusal in [Code::Conflict, Code::Forbidden, Code::TopicNotFound] {
             let mut responses = vec![problem(Code::Overloaded); 4];
             responses.extend([Code::GroupNotFound, refusal].map(problem));
             let (code, seen) = work(responses).await;
@@ -77,9 +73,18 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_worker_of_an_older_node_names_the_needed_version() {
+        let refusals = [Code::GroupNotFound, Code::RouteNotFound, Code::InvalidBody];
+        let (client, _) = peer(refusals.map(problem).into()).await;
+        let worker = client.jobs(&"q".parse().unwrap()).worker();
+        let error = worker.run(pending::<()>(), handle).await.unwrap_err();
+        assert!(error.to_string().contains("0.8.0 or later"), "{error}");
+    }
+
+    #[tokio::test]
     async fn a_later_refusal_that_every_job_would_meet_ends_the_worker() {
         let acquired = r#"{"messages":[{"token":"t","attempt":1,"lock_ms":3600000,"topic":"q","partition":0,"offset":1,"timestamp":2,"value":1}]}"#;
-        for refusal in [Code::RouteNotFound, Code::Conflict, Code::Forbidden] {
+        for refusal in [Code::Conflict, Code::Forbidden] {
             let (code, seen) = work(vec![
                 problem(Code::GroupNotFound),
                 problem(Code::RecordNotFound),

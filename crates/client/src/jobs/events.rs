@@ -108,7 +108,7 @@ impl Jobs {
 }
 
 impl JobEvents {
-    /// Also gives [`JobEvent::Retrying`] and [`JobEvent::Resumed`]. A node of version 0.7.0 sends neither.
+    /// Also gives [`JobEvent::Retrying`] and [`JobEvent::Resumed`].
     #[must_use]
     pub fn with_states(mut self) -> Self {
         self.has_states = true;

@@ -17,6 +17,8 @@ use pilgrimage_api::v1::{JobId, Message};
 pub enum JobOutcome {
     /// The job is done, and has this result. [`JobOutcome::result`] builds it.
     Done(Box<RawValue>),
+    /// The job is done, and has this `result_error` in place of a result.
+    DoneWithoutResult(String),
     /// The delivery has failed. The next follows after this delay, or else after the queue's backoff.
     Retry(Option<Duration>),
     /// The job becomes a dead letter with this reason.
@@ -31,12 +33,15 @@ pub enum JobOutcome {
 }
 
 impl JobOutcome {
-    /// The job is done, with this value as its result.
+    /// The job is done, with this value as its result, or without one if the value cannot be written as JSON.
     ///
     /// # Errors
-    /// [`ClientError::Encode`] if the value cannot be written as JSON.
+    /// Never, because a handler's error would make the job run again. The type lets this call end a handler.
     pub fn result(value: &(impl Serialize + ?Sized)) -> Result<Self, ClientError> {
-        Ok(Self::Done(to_raw_value(value)?))
+        Ok(match to_raw_value(value) {
+            Ok(value) => Self::Done(value),
+            Err(error) => Self::DoneWithoutResult(format!("the result is not JSON: {error}")),
+        })
     }
 }
 
@@ -50,7 +55,7 @@ pub enum StopReason {
     Timeout,
     /// The worker is shutting down, and its grace period is over.
     Shutdown,
-    /// Another worker may have the job by now. Below cluster level 9, a cancellation may show as this too.
+    /// Another worker may have the job by now.
     LockLost,
     /// The handler's progress could not be stored.
     ProgressFailed,
@@ -64,7 +69,7 @@ pub struct RunningJob {
     pub id: JobId,
     /// Its record, and the number of this attempt.
     pub message: Message,
-    /// Whether the job is dead if this attempt fails. None below cluster level 9.
+    /// Whether the job is dead if this attempt fails. It is never `None`.
     pub is_last_attempt: Option<bool>,
     pub(super) reporter: Reporter,
     pub(super) stop: watch::Receiver<Option<StopReason>>,

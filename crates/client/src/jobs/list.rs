@@ -43,7 +43,7 @@ impl Jobs {
     /// is empty.
     ///
     /// # Errors
-    /// `conflict` below cluster level 9, `invalid_request` from a node of version 0.7.0; any [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn list_page(&self, which: &ListJobs) -> Result<JobList, ClientError> {
         let states = match &which.states[..] {
             [] => JobFilter::All.to_string(),

@@ -25,21 +25,20 @@ pub use self::handler::{JobOutcome, RunningJob, StopReason};
 pub use self::list::ListJobs;
 pub use self::worker::JobWorker;
 use super::keys::query_value;
-use super::lane::{Destination, Heard, Lane, REQUEST_WAIT_MAX};
+use super::lane::{Destination, LONG_WAIT, Lane, Update};
 use super::queues::path;
 use super::stream::Comeback;
 use super::worker::span;
 use super::{Client, ClientError, Idempotency, PAUSE_MIN, Publish, unexpected};
 use pilgrimage_api::v1::{
-    Acknowledged, IssuedToken, Job, JobId, JobProgress, JobProgressFields, JobResult,
-    JobResultFields, NewToken, RESULTS_SUFFIX, Snooze,
+    Acknowledged, IssuedToken, Job, JobId, JobProgress, JobResult, NewToken, RESULTS_SUFFIX, Snooze,
 };
 use pilgrimage_core::types::{Code, GroupName, TopicName};
 
 /// The longest pause after a response that has ended early.
 const INTERRUPTED_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The jobs of one queue. Below cluster level 8, everything but submitting fails with `conflict`.
+/// The jobs of one queue.
 #[derive(Debug, Clone)]
 pub struct Jobs {
     client: Client,
@@ -68,7 +67,8 @@ impl Jobs {
         self
     }
 
-    /// Submits a job to the topic with the queue's name. Concurrent calls share requests.
+    /// Submits a job to the topic with the queue's name, and creates the queue if it is missing. Concurrent calls share
+    /// requests.
     ///
     /// # Errors
     /// `invalid_request` if the queue exists and does not consume the topic; otherwise as [`Client::publish`].
@@ -119,7 +119,7 @@ impl Jobs {
     /// As [`get`](Self::get), with the job's `input` or `input_base64`.
     ///
     /// # Errors
-    /// As [`get`](Self::get), and `invalid_request` from a node of version 0.7.0.
+    /// As [`get`](Self::get).
     pub async fn get_with_input(&self, id: &JobId) -> Result<Job, ClientError> {
         let call = self.client.request(Method::GET, &self.path(id, ""));
         call.with(|it| it.query(&[("input", true)])).json().await
@@ -132,7 +132,7 @@ impl Jobs {
     /// As [`get`](Self::get). An overloaded node is retried throughout, and an unreachable cluster for the client's
     /// `patience`.
     pub async fn wait(&self, id: &JobId, timeout: Duration) -> Result<Job, ClientError> {
-        let ending = self.wait_for_end(id, timeout.min(REQUEST_WAIT_MAX));
+        let ending = self.wait_for_end(id, timeout.min(LONG_WAIT));
         if !timeout.is_zero()
             && let Ok(ended) = tokio::time::timeout(timeout, ending).await
         {
@@ -145,14 +145,14 @@ impl Jobs {
         let lane = self.lane(&id.topic);
         let (mut comeback, mut pause) = (Comeback::new(), PAUSE_MIN);
         loop {
-            let heard = match lane.listen(id).await {
-                Some(heard) => heard,
+            let update = match lane.listen(id).await {
+                Some(update) => update,
                 None => self.wait_alone(id, wait).boxed().await,
             };
-            match heard {
-                Ok(Heard::Ended(job)) => return Ok(*job),
-                Ok(Heard::Unfinished) => (comeback, pause) = (Comeback::new(), PAUSE_MIN),
-                Ok(Heard::Interrupted) => {
+            match update {
+                Ok(Update::Ended(job)) => return Ok(*job),
+                Ok(Update::Unfinished) => (comeback, pause) = (Comeback::new(), PAUSE_MIN),
+                Ok(Update::Interrupted) => {
                     comeback = Comeback::new();
                     tokio::time::sleep(pause).await;
                     pause = (2 * pause).min(INTERRUPTED_PAUSE_MAX);
@@ -162,15 +162,15 @@ impl Jobs {
         }
     }
 
-    async fn wait_alone(&self, id: &JobId, wait: Duration) -> Result<Heard, ClientError> {
+    async fn wait_alone(&self, id: &JobId, wait: Duration) -> Result<Update, ClientError> {
         let began = Instant::now();
         let call = self.client.request(Method::GET, &self.path(id, ""));
         let call = call.with(|call| call.query(&[("wait", span(wait))]));
         let job: Job = call.waiting(wait).json().await?;
         Ok(match job.state.is_unfinished() {
-            false => Heard::Ended(Box::new(job)),
-            true if began.elapsed() < wait / 2 => Heard::Interrupted,
-            true => Heard::Unfinished,
+            false => Update::Ended(Box::new(job)),
+            true if began.elapsed() < wait / 2 => Update::Interrupted,
+            true => Update::Unfinished,
         })
     }
 
@@ -187,7 +187,7 @@ impl Jobs {
     /// one as `retried_as`. A second call returns the same new job.
     ///
     /// # Errors
-    /// `conflict` for a job in another state, or below cluster level 9; otherwise as [`get`](Self::get).
+    /// `conflict` for a job in another state; otherwise as [`get`](Self::get).
     pub async fn retry(&self, id: &JobId) -> Result<Job, ClientError> {
         let call = self.client.request(Method::POST, &self.path(id, "/retry"));
         call.repeatable(true).json().await
@@ -250,7 +250,7 @@ impl Jobs {
         key: Option<String>,
     ) -> Result<(), ClientError> {
         let token = token.to_owned();
-        let body = JobProgress::from(JobProgressFields { token, values });
+        let body = JobProgress { token, values };
         let path = self.path(id, "/progress");
         let call = self.client.request(Method::POST, &path).under(key);
         call.with(|call| call.json(&body)).answer().await.map(drop)
@@ -266,8 +266,23 @@ impl Jobs {
         token: &str,
         value: &(impl Serialize + ?Sized),
     ) -> Result<(), ClientError> {
-        let (token, value) = (token.to_owned(), to_raw_value(value)?);
-        let body = JobResult::from(JobResultFields { token, value });
+        self.finish(id, token, Ok(to_raw_value(value)?)).await
+    }
+
+    /// Accepts a job with its result, or with the reason why it has none.
+    async fn finish(
+        &self,
+        id: &JobId,
+        token: &str,
+        result: Result<Box<RawValue>, String>,
+    ) -> Result<(), ClientError> {
+        let (value, error) = result.map_or_else(|it| (None, Some(it)), |it| (Some(it), None));
+        let token = token.to_owned();
+        let body = JobResult {
+            token,
+            value,
+            error,
+        };
         let path = self.path(id, "/result");
         let call = self.client.request(Method::POST, &path).repeatable(true);
         call.with(|call| call.json(&body)).answer().await.map(drop)
@@ -316,17 +331,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wait_on_an_older_node_outlasts_overload_a_broken_connection_and_an_early_response() {
-        let mut responses = vec![problem(Code::MethodNotAllowed)];
-        responses.extend(vec![problem(Code::Overloaded); 4]);
-        responses.push(Vec::new());
-        responses.extend(["in_flight", "done"].map(|it| json("200 OK", &job(it))));
+    async fn a_wait_that_may_not_share_outlasts_overload_a_broken_connection_and_an_early_response()
+    {
+        let own = [
+            vec![problem(Code::Overloaded); 3],
+            vec![Vec::new(), json("200 OK", &job("in_flight"))],
+            vec![json("200 OK", &job("done"))],
+        ];
+        let responses = own
+            .map(|it| [vec![problem(Code::Forbidden)], it].concat())
+            .concat();
         let (client, seen) = peer(responses).await;
         let (jobs, id) = (client.jobs(&"q".parse().unwrap()), ID.parse().unwrap());
         let ended = jobs.wait(&id, Duration::MAX).await.unwrap();
         assert_eq!(ended.state, MessageState::Done);
         let line = format!("GET /v1/queues/q/jobs/{ID}?wait=20000ms HTTP/1.1");
-        assert_eq!(seen.lock().unwrap()[1..], vec![line; 7]);
+        let mut seen = seen.lock().unwrap().clone();
+        seen.retain(|it| !it.starts_with("POST"));
+        assert_eq!(seen, vec![line; 6]);
     }
 
     #[tokio::test]

@@ -4,16 +4,14 @@ use std::mem::take;
 use std::time::{Duration, Instant};
 
 use super::attempt::Unsettled;
-use crate::ClientError;
-use crate::worker::EXCHANGE_BACKOFF;
 use pilgrimage_core::types::limits;
 
 /// Beyond so many waiting acquires, endings gather behind one that does not wait.
 const WAITING_MAX: usize = 4;
 /// The endings of one acquire. Its body may have twice as much.
 const CARRIED_BYTES: usize = 512 * 1024;
-/// How long endings go alone after an outage.
-const OUTAGE_BACKOFF: Duration = Duration::from_secs(2);
+/// How long endings go alone after an acquire with some has failed.
+const FAILURE_BACKOFF: Duration = Duration::from_secs(2);
 
 pub(super) struct Acquire {
     pub(super) places: usize,
@@ -29,9 +27,8 @@ pub(super) struct Places {
     /// The acquires in flight that wait, and whether there is one that does not.
     waiting: usize,
     is_hurried: bool,
-    /// When acquires carry endings again, and when results among them.
+    /// When acquires carry endings again.
     endings_from: Instant,
-    results_from: Instant,
 }
 
 impl Places {
@@ -43,7 +40,6 @@ impl Places {
             waiting: 0,
             is_hurried: false,
             endings_from: now,
-            results_from: now,
         }
     }
 
@@ -63,9 +59,7 @@ impl Places {
         if stops || is_overfull || now < self.endings_from {
             return take(&mut self.gathered);
         }
-        let refuses_results = now < self.results_from;
-        let refused = |it: &mut Unsettled| refuses_results && it.is_result();
-        self.gathered.extract_if(.., refused).collect()
+        Vec::new()
     }
 
     /// The acquire to send now. One without endings is sent only if no other is in flight.
@@ -107,14 +101,8 @@ impl Places {
         }
     }
 
-    /// An acquire with endings has failed. A node of version 0.7.0 refuses results, and takes the others.
-    pub(super) fn on_failure(&mut self, acquire: &Acquire, error: &ClientError, now: Instant) {
-        if error.retryable() {
-            self.endings_from = self.endings_from.max(now + OUTAGE_BACKOFF);
-        } else if acquire.endings.iter().any(Unsettled::is_result) {
-            self.results_from = now + EXCHANGE_BACKOFF;
-        } else {
-            self.endings_from = now + EXCHANGE_BACKOFF;
-        }
+    /// An acquire with endings has failed.
+    pub(super) fn on_failure(&mut self, now: Instant) {
+        self.endings_from = now + FAILURE_BACKOFF;
     }
 }

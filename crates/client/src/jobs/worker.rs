@@ -11,7 +11,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::acquire::{AcquiredJobs, Delivery, JobAcquire};
+use super::acquire::{Delivery, JobAcquire};
 use super::attempt::{StackOf, Unsettled};
 use super::places::{Acquire, Places};
 use super::{JobOutcome, Jobs, RunningJob, attempt, span};
@@ -19,6 +19,7 @@ use crate::ClientError;
 use crate::acknowledgements::Acknowledgements;
 use crate::stream::Comeback;
 use pilgrimage_api::v1::{AcquireRequest, RefusedResult};
+use pilgrimage_core::types::Code;
 
 /// The wait of an acquire. A shutdown awaits its response, because the jobs in it would otherwise lose a delivery.
 const ACQUIRE_WAIT: Duration = Duration::from_secs(2);
@@ -75,7 +76,7 @@ impl JobWorker {
 
     /// The time limit of a handler, after which it is dropped and its delivery has failed. By default there is none.
     ///
-    /// From cluster level 9, the node ends the delivery even if the worker hangs. Handlers may block the thread in turn,
+    /// The node ends the delivery even if the worker hangs. Handlers may block the thread in turn,
     /// so it waits for this limit times [`at_once`](Self::at_once), plus five seconds, if that is within seven days.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
@@ -98,13 +99,12 @@ impl JobWorker {
     /// remaining handlers and snoozes their jobs.
     ///
     /// Locks are renewed at least every two seconds. A handler is dropped when its job is cancelled or its lock is
-    /// lost. Its error releases the job and becomes the job's `last_error`. A result that is too large rejects it.
-    /// A handler that blocks the thread holds up the others, and all renewals.
+    /// lost. Its error releases the job and becomes the job's `last_error`. A job whose handler has succeeded is
+    /// done, and has a `result_error` if its result cannot be stored. A handler that blocks the thread holds up the others, and all renewals.
     ///
     /// # Errors
     /// A refusal that every job would meet, such as `forbidden`, or a cluster that stays unreachable for the client's
-    /// `patience`. The worker first shuts down as usual. It acquires no job if it may not store results, or if the cluster
-    /// has no jobs yet: that is `route_not_found` from a node of version 0.6.0 or earlier, and `conflict` below level 8.
+    /// `patience`. The worker first shuts down as usual. It acquires no job if it may not store results.
     ///
     /// # Panics
     /// If a handler panics, its job is released, and the panic continues after such a shutdown.
@@ -121,7 +121,7 @@ impl JobWorker {
     }
 
     /// As [`run`](Self::run), and the `Debug` form of a handler's error becomes the job's `stack`. That of an `anyhow`
-    /// error has its causes and its backtrace. It needs the rights of `last_error`. Below cluster level 9, it is left out.
+    /// error has its causes and its backtrace. It needs the rights of `last_error`.
     ///
     /// # Errors
     /// As [`run`](Self::run).
@@ -233,7 +233,7 @@ impl JobWorker {
             max: Some(acquire.places),
             lock: self.lock.map(span),
             wait: Some(span(wait)),
-            topics: None,
+            ..AcquireRequest::default()
         };
         let mut endings = Acknowledgements::default();
         let mut shortest_lock = Duration::MAX;
@@ -274,11 +274,11 @@ impl JobWorker {
             } else {
                 let request = JobAcquire::new(self, request);
                 let acquired = client.send_acquire(queue, &request, ACQUIRE_WAIT).await;
-                acquired.map(|it: AcquiredJobs| request.deliveries(it.messages, &it.last_attempts))
+                acquired.map(|it| request.deliveries(it.messages, &it.last_attempts))
             };
             let error = match tried {
                 Ok(messages) => return Ok(messages),
-                Err(error) => error,
+                Err(error) => error.naming_version(&[Code::InvalidBody]),
             };
             let backoff = comeback.outlast(error, client);
             phase.begun.run_until_cancelled(backoff).await.transpose()?;
@@ -303,8 +303,8 @@ fn on_response(
         Err(error) if acquire.endings.is_empty() => {
             (Vec::new(), Vec::new(), Err(Fault::Error(error)))
         }
-        Err(error) => {
-            places.on_failure(&acquire, &error, Instant::now());
+        Err(_) => {
+            places.on_failure(Instant::now());
             (Vec::new(), acquire.endings, Ok(()))
         }
     }

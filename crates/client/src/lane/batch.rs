@@ -1,9 +1,9 @@
 //! Sends the records of several calls in one request, and tells each call what has become of its own.
+//! `sdk/sharing.json` has the cases of failure that all clients share.
 
 use bytes::Bytes;
 use reqwest::Method;
 use reqwest::header::CONTENT_TYPE;
-use serde::Deserialize;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
@@ -36,7 +36,7 @@ impl Attempt {
 }
 
 /// A call that waits for its batch.
-pub(super) struct Gathered {
+pub(super) struct Write {
     pub(super) record: Vec<u8>,
     pub(super) reply: oneshot::Sender<Reply>,
 }
@@ -46,19 +46,6 @@ pub(super) enum Reply {
     Failed(ClientError),
     /// Nothing is stored, perhaps because of another record. A request of its own tells the call.
     Refused,
-}
-
-/// The members of a problem that list what is stored nonetheless.
-#[derive(Default, Deserialize)]
-struct PartlyStored {
-    stored: Vec<StoredRecord>,
-}
-
-#[derive(Deserialize)]
-struct StoredRecord {
-    record: usize,
-    #[serde(flatten)]
-    position: Position,
 }
 
 /// The calls that have no reply yet, by the index of their records.
@@ -98,7 +85,7 @@ impl Callers {
 
 impl Lane {
     /// Once an attempt may have stored a record, the batch is only retried unchanged, under the same key.
-    pub(super) async fn send_batch(&self, calls: Vec<Gathered>) {
+    pub(super) async fn send_batch(&self, calls: Vec<Write>) {
         let calls = calls.into_iter().filter(|it| !it.reply.is_closed());
         let (records, callers): (Vec<_>, Vec<_>) =
             calls.map(|it| (it.record, Some(it.reply))).unzip();
@@ -135,11 +122,19 @@ impl Lane {
             if !uncertain && error.code() != Some(Code::Overloaded) {
                 return callers.tell_all(|| Reply::Refused);
             }
-            let partly: PartlyStored = serde_json::from_slice(&failed.body).unwrap_or_default();
+            let stored = match &error {
+                ClientError::Problem { problem, .. } => problem.stored.as_slice(),
+                _ => &[],
+            };
             // The node may have cut this attempt short for the calls that are stored, so it does not count.
-            let is_cut_short = std::mem::take(&mut attempt.is_first) && !partly.stored.is_empty();
-            for stored in partly.stored {
-                callers.on_stored(stored.record, stored.position, LEAST_DURABILITY);
+            let is_cut_short = std::mem::take(&mut attempt.is_first) && !stored.is_empty();
+            for it in stored {
+                let position = Position {
+                    partition: it.partition,
+                    offset: it.offset,
+                    timestamp: it.timestamp,
+                };
+                callers.on_stored(it.record, position, LEAST_DURABILITY);
             }
             if is_cut_short && error.status() == Some(503) {
                 continue;
@@ -157,19 +152,15 @@ impl Lane {
         }
     }
 
-    /// Both routes recognise a retry of the other's request.
     async fn attempt_batch(
         &self,
         records: &[u8],
         count: usize,
         attempt: &Attempt,
     ) -> Result<Produced, Failed> {
-        match self.submit_batch(records, count, attempt).await {
-            Some(Err(failed)) if self.lacks_route(&failed.error) => {}
-            Some(submitted) => return submitted,
-            None => {}
+        if let Some(queue) = &self.to.queue {
+            return self.submit_batch(queue, records, count, attempt).await;
         }
-        self.require_consumed().await?;
         let (client, path) = (&self.client, records::path(&self.to.topic));
         let options = ProduceOptions {
             partition: self.to.partition,

@@ -7,10 +7,10 @@ use futures_util::future::{BoxFuture, FutureExt};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::batch::{Gathered, Reply};
+use super::batch::{Reply, Write};
 use super::period::Period;
 use super::spread::Travel;
-use super::{HOLD_MAX, Lane, record};
+use super::{GATHER_TIMEOUT, Lane, record};
 use crate::{ClientError, Idempotency, LATE, ProduceOptions, Publish};
 use pilgrimage_api::v1::Published;
 
@@ -18,9 +18,9 @@ use pilgrimage_api::v1::Published;
 const BATCH_RECORDS: usize = 1_000;
 const BATCH_BYTES: usize = 1024 * 1024;
 /// A request that takes longer may be waiting for one partition.
-const STALL: Duration = Duration::from_millis(500);
+const STALL_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long calls go alone after a stall or a failure.
-const TROUBLE: Duration = Duration::from_secs(2);
+const ISOLATION_PERIOD: Duration = Duration::from_secs(2);
 /// More concurrent calls than this share requests even then, because each would need a connection.
 const CROWD: usize = 1_000;
 
@@ -29,12 +29,12 @@ pub(super) struct Gathering {
     turn: Semaphore,
     newest: Mutex<Option<OpenBatch>>,
     /// While it runs, calls go alone, so that a bad partition holds up no calls but its own.
-    trouble: Period,
+    isolation: Period,
 }
 
 /// It takes calls until its task closes the channel.
 struct OpenBatch {
-    calls: mpsc::Sender<Gathered>,
+    calls: mpsc::Sender<Write>,
     bytes: usize,
 }
 
@@ -43,7 +43,7 @@ impl Default for Gathering {
         Self {
             turn: Semaphore::new(1),
             newest: Default::default(),
-            trouble: Period::default(),
+            isolation: Period::default(),
         }
     }
 }
@@ -55,7 +55,7 @@ impl Lane {
         publish: &Publish,
     ) -> Result<Published, ClientError> {
         let turn = self.gathering.turn.try_acquire();
-        let is_apart = || self.gathering.trouble.is_running() && Arc::strong_count(self) <= CROWD;
+        let is_apart = || self.gathering.isolation.is_running() && Arc::strong_count(self) <= CROWD;
         if turn.is_err()
             && !is_apart()
             && let Some(mut record) = record::encode(publish)
@@ -100,22 +100,21 @@ impl Lane {
             idempotency: idempotency.key().map_or(Idempotency::Off, Idempotency::Key),
             ..ProduceOptions::default()
         };
-        let mut uncertain = false;
-        match self.submit_alone(publish, &options.idempotency).await {
-            Some(Err(error)) if self.lacks_route(&error) => uncertain = error.follows_doubt(),
-            Some(submitted) => return submitted,
-            None => {}
+        let (client, queue) = (&self.client, self.to.queue.as_ref());
+        if let Some(queue) = queue
+            && let Some(job) = record::encode(publish)
+        {
+            let key = options.idempotency.key();
+            return self.submit_alone(queue, &job, key).await;
         }
-        let publishing = async {
-            self.require_consumed().await?;
-            (self.client.publish_alone(&self.to.topic, publish, &options)).await
-        };
-        publishing.await.map_err(|error| error.after(uncertain))
+        client
+            .publish_alone(&self.to.topic, queue, publish, &options)
+            .await
     }
 
     fn gather(self: &Arc<Self>, record: Vec<u8>) -> oneshot::Receiver<Reply> {
         let (reply, replied) = oneshot::channel();
-        let (bytes, mut call) = (record.len(), Gathered { record, reply });
+        let (bytes, mut call) = (record.len(), Write { record, reply });
         let newest = self.gathering.newest.lock();
         let mut newest = newest.unwrap_or_else(PoisonError::into_inner);
         if let Some(open) = newest.as_mut().filter(|it| it.bytes + bytes <= BATCH_BYTES) {
@@ -132,8 +131,8 @@ impl Lane {
         replied
     }
 
-    async fn send_gathered(self: Arc<Self>, first: Gathered, mut others: mpsc::Receiver<Gathered>) {
-        let _turn = timeout(HOLD_MAX, self.gathering.turn.acquire()).await;
+    async fn send_gathered(self: Arc<Self>, first: Write, mut others: mpsc::Receiver<Write>) {
+        let _turn = timeout(GATHER_TIMEOUT, self.gathering.turn.acquire()).await;
         // The callers of the last request may be about to write again.
         tokio::task::yield_now().await;
         others.close();
@@ -146,9 +145,9 @@ impl Lane {
 
     async fn noting_stall<T>(&self, mut request: BoxFuture<'_, T>) -> T {
         loop {
-            match timeout(STALL, &mut request).await {
+            match timeout(STALL_TIMEOUT, &mut request).await {
                 Ok(done) => return done,
-                Err(_) => self.gathering.trouble.extend(TROUBLE),
+                Err(_) => self.gathering.isolation.extend(ISOLATION_PERIOD),
             }
         }
     }
@@ -156,7 +155,7 @@ impl Lane {
     /// A bad record says nothing of the next, and an overloaded node is better off with fewer requests.
     pub(super) fn note_failure(&self, error: &ClientError) {
         if error.code().is_none_or(|code| 500 <= code.status()) {
-            self.gathering.trouble.extend(TROUBLE);
+            self.gathering.isolation.extend(ISOLATION_PERIOD);
         }
     }
 }

@@ -3,9 +3,9 @@
 //! A lane belongs to one runtime, so the tasks that serve its calls run for as long as those calls can.
 
 mod batch;
+mod feeds;
 mod gathering;
 mod lines;
-mod listener;
 mod period;
 mod record;
 mod spread;
@@ -20,17 +20,16 @@ use std::time::Duration;
 use reqwest::header::HeaderValue;
 use tokio::runtime::{self, Handle};
 
+pub(super) use self::feeds::Update;
 use self::gathering::Gathering;
-pub(super) use self::listener::Heard;
-use self::period::Period;
 use self::spread::Spread;
-pub(super) use self::waits::REQUEST_WAIT_MAX;
+pub(super) use self::waits::LONG_WAIT;
 use self::waits::Waits;
 use super::Client;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
 
 /// The longest that a call waits for company behind a request in flight.
-const HOLD_MAX: Duration = Duration::from_millis(5);
+const GATHER_TIMEOUT: Duration = Duration::from_millis(5);
 /// So many lanes are kept although no call uses them.
 const IDLE_LANES: usize = 256;
 
@@ -78,10 +77,6 @@ pub(super) struct Lane {
     gathering: Gathering,
     spread: Spread,
     waits: Waits,
-    /// While it runs, the nodes are taken to lack the route for jobs.
-    without_route: Period,
-    /// While it runs, the queue is taken to consume the topic.
-    consumed: Period,
 }
 
 impl Client {
@@ -114,8 +109,6 @@ impl Client {
             gathering: Gathering::default(),
             spread: Spread::default(),
             waits: Waits::default(),
-            without_route: Period::default(),
-            consumed: Period::default(),
         });
         lanes.insert(key, lane.clone());
         lane

@@ -13,7 +13,7 @@ use pilgrimage_core::record::check_millis;
 use pilgrimage_core::types::limits;
 
 /// A larger value gains nothing from company, and is cheaper to send as it is.
-const VALUE_BYTES_MAX: usize = 64 * 1024;
+const RECORD_BYTES: usize = 64 * 1024;
 
 #[derive(Serialize)]
 enum Value<'a> {
@@ -46,7 +46,7 @@ pub(super) fn encode(publish: &Publish) -> Option<Vec<u8>> {
     let is_invalid = publish
         .timestamp
         .is_some_and(|it| check_millis(it).is_err());
-    if is_invalid || VALUE_BYTES_MAX < publish.value.len() {
+    if is_invalid || RECORD_BYTES < publish.value.len() {
         return None;
     }
     let content_type = publish.content_type.as_deref();

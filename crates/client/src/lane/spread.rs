@@ -12,7 +12,7 @@ use pilgrimage_api::v1::HEADER_PARTITION_COUNT;
 
 /// How long calls wait for the response that has the number of partitions.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
-/// How long calls go alone after a response without it, as from a node of version 0.7.0.
+/// How long calls go alone after a response without it, as from a proxy that drops headers.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
 
 pub(super) struct Spread {
@@ -53,7 +53,7 @@ impl Default for Spread {
         Self {
             partitions: AtomicU32::new(0),
             // Many short programs must not all start at the same partition.
-            next: AtomicU32::new(uuid::Uuid::new_v4().as_fields().0),
+            next: AtomicU32::new(rand::random()),
             asking: RwLock::new(()),
             untold: Period::default(),
         }

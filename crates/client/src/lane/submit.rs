@@ -1,87 +1,72 @@
-//! Submits jobs by the route that also streams their endings, and does without it where a node lacks it.
-
-use std::time::Duration;
+//! Submits jobs by the route that also streams their endings.
 
 use bytes::Bytes;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Method, Response};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
+use super::Lane;
 use super::batch::{Attempt, LEAST_DURABILITY};
 use super::lines::Lines;
 use super::waits::{Following, SHORT_WAIT};
-use super::{Lane, record};
 use crate::queues::path;
 use crate::worker::span;
-use crate::{Call, ClientError, Failed, Idempotency, Publish, unexpected};
-use pilgrimage_api::v1::{Position, Problem, Produced, Published, Queue};
-use pilgrimage_core::types::Code;
-
-/// How soon the route is tried again. A cluster is upgraded node by node.
-const ROUTE_BACKOFF: Duration = Duration::from_secs(60);
-/// How long it counts that a queue consumes a topic.
-const CONSUMED: Duration = Duration::from_secs(10);
-/// Jobs are taken while their queue's coordinator is unavailable.
-const DESCRIBE_TIMEOUT: Duration = Duration::from_millis(500);
+use crate::{Call, ClientError, Failed, unexpected};
+use pilgrimage_api::v1::{Position, Produced, Published};
+use pilgrimage_core::types::{Code, GroupName};
 
 impl Lane {
-    /// None if the record must take the route of a plain write.
+    /// Submits one encoded record in a request of its own.
     pub(super) async fn submit_alone(
         &self,
-        job: &Publish,
-        idempotency: &Idempotency,
-    ) -> Option<Result<Published, ClientError>> {
-        self.to.queue.as_ref()?;
-        let (mut call, mut following) =
-            self.submission(&record::encode(job)?, idempotency.key())?;
+        queue: &GroupName,
+        job: &[u8],
+        key: Option<String>,
+    ) -> Result<Published, ClientError> {
+        let (mut call, mut following) = self.submission(queue, job, key);
         loop {
             let (what, again) = (call.what.clone(), call.once_more());
-            let response = match call.send().await {
-                Ok(response) => response,
-                Err(error) => return Some(Err(error)),
-            };
+            let sent = call.send().await;
+            let response = sent
+                .map_err(|it| it.naming_version(&[Code::MethodNotAllowed, Code::RouteNotFound]))?;
             let error = match self.read_ids(what, response, 1, &mut following).await {
                 Ok(mut produced) => {
-                    return Some(Ok(Published {
+                    return Ok(Published {
                         position: produced.records.pop(),
                         durability: produced.durability,
-                    }));
+                    });
                 }
                 Err(error) => error,
             };
             match again.filter(|it| error.worth_repeating(true) && Instant::now() < it.resend_until)
             {
                 Some(again) => call = again,
-                None => return Some(Err(error)),
+                None => return Err(error),
             }
         }
     }
 
-    /// As [`submit_alone`](Self::submit_alone), for one attempt of a batch.
+    /// One attempt of a batch.
     pub(super) async fn submit_batch(
         &self,
+        queue: &GroupName,
         records: &[u8],
         count: usize,
         attempt: &Attempt,
-    ) -> Option<Result<Produced, Failed>> {
-        let (call, mut following) = self.submission(records, None)?;
+    ) -> Result<Produced, Failed> {
+        let (call, mut following) = self.submission(queue, records, None);
         let call = attempt.mark(call);
         let what = call.what.clone();
-        Some(match call.attempt().await {
-            Ok(response) => {
-                (self.read_ids(what, response, count, &mut following).await).map_err(Failed::from)
-            }
-            Err(failed) => Err(failed),
-        })
+        let response = call.attempt().await?;
+        Ok(self.read_ids(what, response, count, &mut following).await?)
     }
 
     fn submission(
         &self,
+        queue: &GroupName,
         records: &[u8],
         key: Option<String>,
-    ) -> Option<(Call<'_>, Option<Following>)> {
-        let queue = self.to.queue.as_ref();
-        let queue = queue.filter(|_| !self.without_route.is_running())?;
+    ) -> (Call<'_>, Option<Following>) {
         let (client, following) = (&self.client, self.waits.following());
         let body = Bytes::from([&b"{\"jobs\":["[..], records, &b"]}"[..]].concat());
         let call = client.request(Method::POST, &path(queue, "/jobs"));
@@ -94,7 +79,7 @@ impl Lane {
             call = call.with(|it| it.query(&[("wait", span(SHORT_WAIT))]));
             call = call.waiting(SHORT_WAIT);
         }
-        Some((call, following))
+        (call, following)
     }
 
     /// Reads the first line, and leaves the others to the callers that wait for these jobs.
@@ -124,76 +109,32 @@ impl Lane {
             durability: LEAST_DURABILITY,
         })
     }
-
-    /// Whether an older node or a gateway does not know the route, which the lane then remembers.
-    pub(super) fn lacks_route(&self, error: &ClientError) -> bool {
-        let is_lacking = match error.code() {
-            Some(code) => matches!(code, Code::MethodNotAllowed | Code::RouteNotFound),
-            None => matches!(error.status(), Some(403..=405 | 501)),
-        };
-        if is_lacking {
-            self.without_route.extend(ROUTE_BACKOFF);
-        }
-        is_lacking
-    }
-
-    /// Refuses what the route would: a topic that the queue is known not to consume.
-    pub(super) async fn require_consumed(&self) -> Result<(), ClientError> {
-        let queue = self.to.queue.as_ref();
-        let Some(queue) = queue.filter(|_| !self.consumed.is_running()) else {
-            return Ok(());
-        };
-        let (topic, call) = (
-            &self.to.topic,
-            self.client.request(Method::GET, &path(queue, "")),
-        );
-        let described = timeout(DESCRIBE_TIMEOUT, call.once().json::<Queue>()).await;
-        if let Ok(Ok(found)) = described
-            && !found.settings.topics.iter().any(|it| it == topic.as_str())
-        {
-            let detail = format!(
-                "queue {queue} does not consume topic {topic}, so the job would never run; name one of the queue's topics"
-            );
-            return Err(ClientError::Problem {
-                what: "submit a job".to_owned(),
-                problem: Box::new(Problem::new(Code::InvalidRequest, detail)),
-            });
-        }
-        self.consumed.extend(CONSUMED);
-        Ok(())
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lane::Destination;
+    use crate::Publish;
     use crate::tests::{json, peer, problem};
 
     #[tokio::test]
-    async fn a_submit_whose_ids_break_off_is_retried_by_the_route_that_the_next_node_has() {
-        let published = r#"{"partition":0,"offset":1,"timestamp":2,"durability":"fsync"}"#;
-        let (client, seen) = peer(vec![
-            json("200 OK", "{\"ids\":["),
-            problem(Code::MethodNotAllowed),
-            json("200 OK", published),
-        ])
-        .await;
-        let lane = client.lane(Destination {
-            topic: "q".parse().unwrap(),
-            partition: None,
-            queue: Some("q".parse().unwrap()),
-        });
-        // A busy machine would give up the request that checks this.
-        lane.consumed.extend(Duration::from_secs(3600));
+    async fn a_submit_whose_ids_break_off_is_retried() {
+        let responses = ["{\"ids\":[", "{\"ids\":[\"q:0:1:2\"]}\n"];
+        let (client, seen) = peer(responses.map(|it| json("200 OK", it)).into()).await;
         let jobs = client.jobs(&"q".parse().unwrap());
         let id = jobs.submit(&Publish::new("x")).await.unwrap();
         assert_eq!(id.to_string(), "q:0:1:2");
-        let expected = [
-            "POST /v1/queues/q/jobs?topic=q HTTP/1.1",
-            "POST /v1/queues/q/jobs?topic=q HTTP/1.1",
-            "POST /v1/topics/q/publish HTTP/1.1",
-        ];
+        let expected = ["POST /v1/queues/q/jobs?topic=q HTTP/1.1"; 2];
         assert_eq!(*seen.lock().unwrap(), expected);
+    }
+
+    #[tokio::test]
+    async fn a_submit_to_an_older_node_names_the_needed_version() {
+        for code in [Code::MethodNotAllowed, Code::RouteNotFound] {
+            let (client, _) = peer(vec![problem(code)]).await;
+            let jobs = client.jobs(&"q".parse().unwrap());
+            let error = jobs.submit(&Publish::new("x")).await.unwrap_err();
+            assert!(error.to_string().contains("0.8.0 or later"), "{error}");
+        }
     }
 }

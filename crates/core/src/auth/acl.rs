@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{AuthError, KafkaOperation, names};
-use crate::types::{Capability, TopicName};
+use crate::types::TopicName;
 
 /// Whether a rule grants or denies. A matching `deny` wins over every grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
@@ -53,7 +53,7 @@ pub enum AclResource {
     Cluster,
     /// Subjects of the schema registry.
     Subject,
-    /// The transactional ids of Kafka producers. Needs cluster level 4.
+    /// The transactional ids of Kafka producers.
     Transaction,
 }
 
@@ -71,7 +71,7 @@ pub struct AclRule {
     pub resource: AclResource,
     /// A literal name, or a prefix that ends in `*`.
     pub name: String,
-    /// Limits the rule to the Kafka calls of this ACL operation of Kafka, such as `alter_configs`. Needs cluster level 5.
+    /// Limits the rule to the Kafka calls of this ACL operation of Kafka, such as `alter_configs`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kafka_operation: Option<String>,
 }
@@ -97,19 +97,7 @@ impl AclRule {
 }
 
 impl AclRule {
-    /// What the cluster must allow before every node applies this normalized rule.
-    #[doc(hidden)]
-    pub fn capability(&self) -> Option<Capability> {
-        match self.principal.strip_prefix("role:").map(names::role) {
-            _ if self.kafka_operation.is_some() => Some(Capability::KafkaTools),
-            _ if self.resource == AclResource::Transaction => Some(Capability::KafkaTransactions),
-            Some(Err(_)) => Some(Capability::AnyRoleNames),
-            _ => None,
-        }
-    }
-
     /// The rule in its one stored form, so that equal rules get equal ids.
-    #[doc(hidden)]
     pub fn normalized(mut self) -> Result<Self, AuthError> {
         let principal = self.principal.trim();
         self.principal = match principal.split_once(':') {

@@ -61,7 +61,7 @@ enum Issuer {
     Password(String, Uuid),
     Session(String, Uuid, Uuid),
     ApiKey(String),
-    /// With the generation of its secret. From cluster level 7.
+    /// With the generation of its secret.
     RotatedKey(String, u64),
     Certificate(String),
     Oidc(String, Vec<String>, KeyFingerprint, Option<Uuid>, Profile),

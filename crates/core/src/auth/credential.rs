@@ -41,7 +41,6 @@ impl Credentials {
     }
 
     /// The user's name and password, or no name and the token.
-    #[doc(hidden)]
     pub fn parts(&self) -> (Option<&str>, &Secret) {
         match self {
             Self::Password { username, password } => (Some(username), password),

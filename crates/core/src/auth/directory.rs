@@ -42,7 +42,7 @@ pub struct UserRecord {
     pub password_hash: Option<Secret>,
     pub roles: Vec<String>,
     pub limits: Quota,
-    /// What `limits.bytes_per_second` is the sum of, if a Kafka client has set it. From cluster level 5.
+    /// What `limits.bytes_per_second` is the sum of, if a Kafka client has set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kafka_rates: Option<KafkaRates>,
     pub created_at: Timestamp,
@@ -72,7 +72,7 @@ pub struct Directory {
     pub keys: BTreeMap<String, KeyRecord>,
     pub acls: BTreeMap<String, AclRule>,
     pub rights: Rights,
-    /// Logged-out sessions of OIDC identities, until they expire. Stored from cluster level 3 on.
+    /// Logged-out sessions of OIDC identities, until they expire.
     pub oidc_logouts: BTreeMap<Uuid, Timestamp>,
 }
 
@@ -86,15 +86,11 @@ fn delete(key: &str) -> Write {
     (format!("{PREFIX}{key}"), None)
 }
 
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// SHA-256 of a whole API key, in hex; after a prefix if the key has SCRAM verifiers. HMAC replaces a secret of more than
 /// 64 bytes by its hash, so the plain hash of such a key would itself be a password for SCRAM-SHA-256.
 pub fn key_hash(key: &str, has_scram: bool) -> String {
     let hash = Sha256::new_with_prefix(if has_scram { "api-key:" } else { "" });
-    hex(&hash.chain_update(key).finalize())
+    hex::encode(hash.chain_update(key).finalize())
 }
 
 fn room_for(count: usize, what: &str) -> Result<(), AuthError> {
@@ -265,7 +261,7 @@ impl Directory {
             Some((key, Some(_))) => return Ok(key),
             Some((key, _)) if key.signing.is_some() => "an access key only signs SQS requests",
             Some((_, None)) => {
-                "this API key was created before the cluster reached level 3, and does not work with SCRAM: create a \
+                "this API key was created by a version without SCRAM, and does not work with it: create a \
                  new key, or use PLAIN"
             }
             None => {
@@ -425,7 +421,7 @@ impl Directory {
 
     /// The id of a normalized rule, and the write that stores it unless it exists.
     pub fn add_acl(&self, rule: &AclRule) -> Result<(Option<Write>, String), AuthError> {
-        let id = hex(&Sha256::digest(rule.to_string())[..12]);
+        let id = hex::encode(&Sha256::digest(rule.to_string())[..12]);
         if self.acls.contains_key(&id) {
             return Ok((None, id));
         }
@@ -570,7 +566,7 @@ mod tests {
     fn a_key_with_scram_verifiers_is_not_stored_as_its_plain_hash() {
         let verifier = r#"{"stored_key":"AA==","server_key":"AA=="}"#;
         for (hashed, is_valid) in [("api-key:pgk_01_s", true), ("pgk_01_s", false)] {
-            let hash = hex(&Sha256::digest(hashed));
+            let hash = hex::encode(Sha256::digest(hashed));
             let key = format!(
                 r#"{{"user":"ada","name":"ci","hash":"{hash}","created_at":1000,"expires_at":null,"scram":{{"sha256":{verifier},"sha512":{verifier}}}}}"#
             );
@@ -597,7 +593,7 @@ mod tests {
     fn stored_entries_keep_their_format() {
         let user = r#"{"password_hash":null,"roles":["viewer"],"limits":{},"created_at":1000,"epoch":"00000000-0000-0000-0000-000000000001","revoked":{}}"#;
         let acl = r#"{"principal":"ada","effect":"allow","operations":["write"],"resource":"topic","name":"a*"}"#;
-        let hash = hex(&Sha256::digest("pgk_01_s"));
+        let hash = hex::encode(Sha256::digest("pgk_01_s"));
         let key = format!(
             r#"{{"user":"ada","name":"ci","hash":"{hash}","created_at":1000,"expires_at":null}}"#
         );

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::types::{Code, LevelTooLow};
+use crate::types::Code;
 
 /// Why authentication, authorization or a change of users, API keys or ACLs failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -32,24 +32,17 @@ impl AuthError {
         }
     }
 
-    #[doc(hidden)]
+    /// The error for missing or invalid credentials.
     pub fn unauthenticated(detail: impl Into<String>) -> Self {
         Self::Unauthenticated(detail.into())
     }
 
-    #[doc(hidden)]
+    /// The error for an invalid request.
     pub fn invalid(detail: impl Into<String>) -> Self {
         Self::Failed(Code::InvalidRequest, detail.into())
     }
 
     pub(crate) fn not_found(what: &str) -> Self {
         Self::Failed(Code::RouteNotFound, format!("there is no such {what}"))
-    }
-}
-
-#[doc(hidden)]
-impl From<LevelTooLow> for AuthError {
-    fn from(refusal: LevelTooLow) -> Self {
-        Self::Failed(Code::Conflict, refusal.to_string())
     }
 }

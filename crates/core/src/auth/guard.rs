@@ -134,7 +134,6 @@ impl AllowedHosts {
     }
 
     /// Allows every host if `any`. DNS rebinding gains a page nothing where requests need credentials.
-    #[doc(hidden)]
     pub fn with_any_host(mut self, any: bool) -> Self {
         self.any_host = any;
         self

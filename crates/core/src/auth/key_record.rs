@@ -21,10 +21,10 @@ pub struct KeyRecord {
     /// Salted with the key's id. None for a key that was created below cluster level 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scram: Option<Verifiers>,
-    /// Only an access key has it, and then no `hash`. From cluster level 4.
+    /// Only an access key has it, and then no `hash`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signing: Option<SigningSecret>,
-    /// None until the first rotation. From cluster level 7.
+    /// None until the first rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<Rotation>,
     /// The earlier versions of this record, newest first. Each expires when its overlap ends, and has an empty list here.

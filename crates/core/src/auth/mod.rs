@@ -13,6 +13,7 @@ pub mod guard;
 mod jwt_crypto;
 mod kafka_operation;
 mod key_record;
+mod letter_sources;
 pub mod names;
 mod quota;
 mod rights;
@@ -31,6 +32,7 @@ pub use decision::{
 pub use directory::Directory;
 pub use error::AuthError;
 pub use kafka_operation::KafkaOperation;
+pub use letter_sources::LetterSources;
 pub use quota::KafkaRates;
 pub use quota::Quota;
 pub use quota::Rate;

@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 
 use super::{
-    AclOperation, AclResource, AclRule, AuthError, Effect, KafkaOperation, Operation, Quota,
-    Resource,
+    AclOperation, AclResource, AclRule, AuthError, Effect, KafkaOperation, LetterSources,
+    Operation, Quota, Resource,
 };
+use crate::types::{TopicId, TopicName};
 
 /// Every request probes several of these, and only admins choose their keys.
 type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::FixedState>;
@@ -19,6 +20,9 @@ pub const AUDIT_TOPIC: &str = "__audit";
 pub const ATTEMPTS_TOPIC: &str = "__pilgrimage_attempts";
 /// The topic that keeps the ids of the events that sources have received.
 pub const EVENT_IDS_TOPIC: &str = "__pilgrimage_event_ids";
+
+/// The end of the default name of a queue's dead-letter topic.
+const LETTERS_SUFFIX: &str = ".dead-letters";
 
 /// An authenticated caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,6 +123,8 @@ struct Rules {
     literals: HashMap<String, Grant>,
     prefixes: HashMap<String, Grant>,
     prefix_lengths: BTreeSet<usize>,
+    /// Whether one of them denies `read` on a topic.
+    denies_reads: bool,
 }
 
 impl Rules {
@@ -158,6 +164,10 @@ fn splits_escape(name: &str, at: usize) -> bool {
 pub struct Rights {
     users: HashMap<String, [Rules; 5]>,
     roles: HashMap<String, [Rules; 5]>,
+    /// Whether any rule denies `read` on a topic.
+    denies_reads: bool,
+    /// By the name of the dead-letter topic.
+    letters: HashMap<String, LetterSources>,
 }
 
 impl Rights {
@@ -180,8 +190,53 @@ impl Rights {
                 grant.kafka |= KafkaOperation::of(rule).map_or(0, KafkaOperation::grants);
             }
             Effect::Allow => grant.allow |= operations | DESCRIBE,
-            Effect::Deny => grant.deny |= operations,
+            Effect::Deny => {
+                grant.deny |= operations;
+                rules.denies_reads |= rule.resource == AclResource::Topic && operations & READ != 0;
+                self.denies_reads |= rules.denies_reads;
+            }
         }
+    }
+
+    /// Whether any rule denies `read` on a topic. Only then do the sources of dead letters matter.
+    pub fn denies_reads(&self) -> bool {
+        self.denies_reads
+    }
+
+    pub fn add_letter_sources(&mut self, sources: LetterSources) {
+        self.letters.insert(sources.topic.to_string(), sources);
+    }
+
+    /// The topics whose sources were added.
+    pub fn letter_topics(&self) -> impl Iterator<Item = TopicId> {
+        self.letters.values().map(|it| it.id)
+    }
+
+    /// The grant on a topic, with what is denied because of the dead letters in it.
+    fn topic_grant(&self, subject: &Subject, name: &str) -> Grant {
+        let mut grant = self.grant(subject, AclResource::Topic, name);
+        grant.deny |= self.denied_for_letters(subject, name);
+        grant
+    }
+
+    /// `read` if it is denied on a source of this topic's dead letters. If that source is hidden, so is this topic, or a
+    /// Kafka consumer's pattern would match it and fail.
+    fn denied_for_letters(&self, subject: &Subject, name: &str) -> Mask {
+        if !self.denies_reads {
+            return 0;
+        }
+        let stored = self.letters.get(name).map(|it| it.names.as_ref());
+        let mut rules = self.rules(subject, AclResource::Topic);
+        if matches!(stored, Some(None)) && rules.any(|it| it.denies_reads) {
+            return READ;
+        }
+        let stored = stored.flatten().into_iter().flatten();
+        // A default name tells its source even before that is stored.
+        let named = std::iter::successors(Some(name), |it| it.strip_suffix(LETTERS_SUFFIX));
+        let sources = named.skip(1).chain(stored.map(TopicName::as_str));
+        let denied = sources.map(|it| self.grant(subject, AclResource::Topic, it).deny);
+        let denied = denied.filter(|it| it & READ != 0);
+        denied.fold(0, |all, one| all | one) & (READ | DESCRIBE)
     }
 
     fn rules(&self, subject: &Subject, kind: AclResource) -> impl Iterator<Item = &Rules> {
@@ -219,7 +274,7 @@ impl Rights {
                 if topic.is_internal() && !is_open {
                     return false;
                 }
-                self.grant(subject, AclResource::Topic, topic.as_str())
+                self.topic_grant(subject, topic.as_str())
             }
             Resource::Group(group) if group.is_reserved() => return false,
             Resource::Group(group) => self.grant(subject, AclResource::Group, group.as_str()),
@@ -228,6 +283,12 @@ impl Rights {
             }
         };
         grant.allow & !grant.deny & bit(operation) != 0
+    }
+
+    /// Whether `subject` could read a topic if no deny on one of its sources covered it.
+    pub fn reads_but_for_sources(&self, subject: &Subject, topic: &TopicName) -> bool {
+        let grant = self.grant(subject, AclResource::Topic, topic.as_str());
+        !topic.is_internal() && grant.allow & !grant.deny & READ != 0
     }
 
     /// Whether a rule allows `subject` this part of `operation`, and none denies the whole.
@@ -239,7 +300,7 @@ impl Rights {
     ) -> bool {
         let grant = match resource {
             Resource::Topic(topic) if !topic.is_internal() => {
-                self.grant(subject, AclResource::Topic, topic.as_str())
+                self.topic_grant(subject, topic.as_str())
             }
             Resource::Cluster => self.grant(subject, AclResource::Cluster, ""),
             _ => Grant::default(),
@@ -257,13 +318,19 @@ impl Rights {
         if self.allows(subject, operation, resource) {
             return Ok(());
         }
-        let is_internal = matches!(resource, Resource::Topic(topic) if topic.is_internal());
-        let (verb, why) = match operation {
-            Operation::Admin => ("administer".to_owned(), ": that needs the admin role"),
-            operation => (
-                format!("{operation:?}").to_ascii_lowercase(),
-                if is_internal { ": it is internal" } else { "" },
-            ),
+        let why = match resource {
+            _ if operation == Operation::Admin => ": that needs the admin role",
+            Resource::Topic(topic) if topic.is_internal() => ": it is internal",
+            Resource::Topic(topic)
+                if self.denied_for_letters(subject, topic.as_str()) & bit(operation) != 0 =>
+            {
+                ": it takes results of jobs or dead letters from a topic that an ACL denies"
+            }
+            _ => "",
+        };
+        let verb = match operation {
+            Operation::Admin => "administer".to_owned(),
+            operation => format!("{operation:?}").to_ascii_lowercase(),
         };
         let name = &subject.name;
         Err(AuthError::Forbidden(format!(
@@ -317,7 +384,7 @@ impl Rights {
     /// Whether an ACL denies `subject` this operation on a topic or group.
     pub fn denies(&self, subject: &Subject, operation: Operation, resource: &Resource) -> bool {
         let grant = match resource {
-            Resource::Topic(name) => self.grant(subject, AclResource::Topic, name.as_str()),
+            Resource::Topic(name) => self.topic_grant(subject, name.as_str()),
             Resource::Group(name) => self.grant(subject, AclResource::Group, name.as_str()),
             _ => Grant::default(),
         };
@@ -345,6 +412,14 @@ impl Rights {
                     allow.insert(format!("{name}{star}"));
                 }
             }
+        }
+        if !deny.is_empty() {
+            let literals = deny.iter().filter(|it| !it.ends_with('*'));
+            let named = literals.map(|it| format!("{it}{LETTERS_SUFFIX}"));
+            let stored = self.letters.keys();
+            let stored = stored.filter(|it| self.denied_for_letters(subject, it) != 0);
+            let letters = Vec::from_iter(named.chain(stored.cloned()));
+            deny.extend(letters);
         }
         let reads_all = |role: &String| built_in(role, AclResource::Topic) & READ != 0;
         if subject.roles.iter().any(reads_all) {
@@ -438,16 +513,49 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_names_a_providers_group_from_cluster_level_3_on() {
+    fn a_deny_of_reads_covers_the_topics_with_its_dead_letters() {
+        let mut rights = rights(&[
+            ("ada", Effect::Deny, Op::All, "payroll"),
+            ("ada", Effect::Deny, Op::Read, "health*"),
+            ("ada", Effect::Deny, Op::Write, "orders"),
+        ]);
+        for (name, source) in [
+            ("of-payroll", Some("payroll")),
+            ("of-health", Some("health.eu")),
+            ("of-orders", Some("orders")),
+            ("of-too-many", None),
+        ] {
+            let mut sources = LetterSources::new(TopicId(uuid::Uuid::nil()), name.parse().unwrap());
+            sources.names = source.map(|it| [it.parse().unwrap()].into());
+            rights.add_letter_sources(sources);
+        }
+        let ada = subject(&["operator"]);
+        let bob = Subject {
+            name: "bob".into(),
+            ..ada.clone()
+        };
+        for (name, expected) in [
+            ("payroll.dead-letters", "wcax"),
+            ("payroll.dead-letters.dead-letters", "wcax"),
+            ("of-payroll", "wcax"),
+            ("of-health", "dwcax"),
+            ("of-too-many", "dwcax"),
+            ("of-orders", "drwcax"),
+            ("orders.dead-letters", "drwcax"),
+        ] {
+            assert_eq!(allowed(&rights, &ada, &topic(name)), expected, "{name}");
+            assert_eq!(allowed(&rights, &bob, &topic(name)), "drwcax", "{name}");
+        }
+        let denied = Vec::from_iter(rights.readable(&ada).1).join(" ");
+        let expected = "health* of-health of-payroll of-too-many payroll payroll.dead-letters";
+        assert_eq!(denied, expected);
+    }
+
+    #[test]
+    fn a_rule_names_a_providers_group() {
         let group = "/eng/data team:eu";
         let rights = rights(&[("role:/Eng/Data Team:EU", Effect::Allow, Op::Read, "t")]);
         assert_eq!(allowed(&rights, &subject(&[group]), &topic("t")), "dr");
-        let level = |principal: &str| {
-            AclRule::new(principal, Effect::Deny, [Op::Read], AclResource::Topic, "t")
-                .capability()
-                .map_or(0, crate::types::Capability::level)
-        };
-        assert_eq!(["role:/eng", "role:eng", "oidc:a/b"].map(level), [3, 0, 0]);
     }
 
     #[test]

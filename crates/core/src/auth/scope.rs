@@ -5,7 +5,6 @@
 
 use sha2::{Digest, Sha256};
 
-use super::directory::hex;
 use crate::types::limits;
 
 /// The name space of one principal.
@@ -23,7 +22,7 @@ impl Scope<'_> {
     /// A key that is not valid stays as it is, and is refused as without authentication.
     pub fn key(self, key: String) -> String {
         match key.len() {
-            1..=limits::IDEMPOTENCY_KEY_BYTES => hex(&self.hash(key.as_bytes())),
+            1..=limits::IDEMPOTENCY_KEY_BYTES => hex::encode(self.hash(key.as_bytes())),
             _ => key,
         }
     }

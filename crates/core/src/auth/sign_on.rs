@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use super::directory::hex;
 use super::{AuthError, Directory, Effect, Subject, claims, role_rules};
 
 /// The claims that may hold a name for people, best first.
@@ -22,7 +21,7 @@ pub struct Profile {
     /// The roles claim, if the provider did not send it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_claim: Option<String>,
-    /// If roles were left out: the digest of the roles that deny ACLs named then. From cluster level 4.
+    /// If roles were left out: the digest of the roles that deny ACLs named then.
     #[serde(skip_serializing_if = "Option::is_none")]
     denied_roles: Option<String>,
 }
@@ -113,5 +112,5 @@ fn denied_roles(directory: &Directory) -> String {
         .values()
         .filter(|it| it.effect == Effect::Deny);
     let roles = BTreeSet::from_iter(denials.filter_map(|it| it.principal.strip_prefix("role:")));
-    hex(&Sha256::digest(Vec::from_iter(roles).join("\n"))[..16])
+    hex::encode(&Sha256::digest(Vec::from_iter(roles).join("\n"))[..16])
 }

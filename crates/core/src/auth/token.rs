@@ -67,7 +67,6 @@ impl OidcOptions {
     }
 
     /// Whether `issuer` is this provider. People write its URL with or without the final slash.
-    #[doc(hidden)]
     pub fn is_issuer(&self, issuer: &str) -> bool {
         issuer.trim_end_matches('/') == self.issuer.trim_end_matches('/')
     }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::crash_loop::CrashLoop;
 use super::growth::Growth;
-use super::report::RETENTION_WARNING_MS;
 use super::withheld::Waits;
 use super::{
     ConsumerHealth, ConsumerKind, ConsumerProblem, HealthState, QueueMetrics, QueueReport, Withheld,
@@ -63,8 +62,6 @@ pub struct Sample {
     pub dead_letters: u64,
     /// Records that were deleted or dropped unfinished.
     pub lost: u64,
-    /// How much longer retention spares its unfinished records without a consumer, if it has any that could expire.
-    pub kept_for_ms: Option<u64>,
     /// Whether a group has neither offsets nor assigned partitions, as when its consumer exits at its first record.
     pub has_unknown_topics: bool,
     /// Whether its whole backlog waits for the limits of its keys. That is no stall, but it can still fall behind.
@@ -119,7 +116,6 @@ struct History {
     growth: Growth,
     crash_loop: CrashLoop,
     queue: Option<Arc<QueueMetrics>>,
-    kept_for_ms: Option<u64>,
     /// For each lane without a commit, the end of its log at its first sample.
     first_ends: BTreeMap<Option<TopicPartition>, u64>,
     waits: Waits,
@@ -215,22 +211,9 @@ impl History {
                 },
             );
         }
-        (self.kept_for_ms, self.oldest_lock_ms) = (sample.kept_for_ms, sample.oldest_lock_ms);
+        self.oldest_lock_ms = sample.oldest_lock_ms;
         self.failure_warning.clone_from(&sample.failure_warning);
         self.is_held_by_endpoint = sample.is_held_by_endpoint;
-        // An idle queue whose messages are all delayed has no other problem that could carry the warning.
-        if !is_halted
-            && sample
-                .kept_for_ms
-                .is_some_and(|left| left <= RETENTION_WARNING_MS)
-        {
-            let state = HealthState::NoConsumers;
-            self.conditions.entry(state).or_insert(Condition {
-                since: before.get(&state).map_or(now, |it| it.since),
-                count: backlog,
-                partition: None,
-            });
-        }
         // A consumer that started after these records looks exactly like one that fails on the first of them.
         self.has_unknown_topics = sample.has_unknown_topics;
         if self.conditions.is_empty() && (ignored.is_some() || self.has_unknown_topics) {
@@ -474,9 +457,7 @@ impl Monitor {
                         problem.without_topics(name.as_str())
                     }
                     (HealthState::Failing, Some(warning)) => problem.with_warning(warning),
-                    _ => problem
-                        .explained_by(history.queue_report())
-                        .kept_for(history.kept_for_ms),
+                    _ => problem.explained_by(history.queue_report()),
                 }
             });
             let (state, since) = match (history.conditions.first_key_value(), history.healthy_since)

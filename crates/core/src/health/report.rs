@@ -5,10 +5,6 @@ use utoipa::ToSchema;
 
 use super::{Holdup, QueueReport};
 
-const HOUR_MS: u64 = 3_600_000;
-/// How long before retention stops sparing unfinished records that becomes a warning. It outlasts a weekend.
-pub(super) const RETENTION_WARNING_MS: u64 = 72 * HOUR_MS;
-
 /// What a health report is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -118,7 +114,7 @@ pub struct ConsumerProblem {
     /// Of a group's affected partitions, the one that has waited longest, as `TOPIC/PARTITION`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<String>,
-    /// For a paused subscription or a queue without consumers, how much longer retention spares its unfinished records.
+    /// Only nodes up to version 0.8.0 report it: how much longer they keep the unfinished records of an idle consumer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_for_ms: Option<u64>,
     /// Whether the cause is a subscription's endpoint, and not the cluster.
@@ -154,32 +150,6 @@ impl ConsumerProblem {
             _ => return self,
         }
         (self.held_by, self.hint) = (Some(*cause), hint.clone());
-        self
-    }
-
-    /// Whether retention may delete unfinished records within three days.
-    pub fn risks_records(&self) -> bool {
-        self.kept_for_ms
-            .is_some_and(|left| left <= RETENTION_WARNING_MS)
-    }
-
-    /// Adds the time that is left, if this problem is the reason why it runs out.
-    pub(super) fn kept_for(mut self, left: Option<u64>) -> Self {
-        let (HealthState::Paused | HealthState::NoConsumers, Some(left)) = (self.state, left)
-        else {
-            return self;
-        };
-        self.kept_for_ms = Some(left);
-        let when = match left / HOUR_MS {
-            0 => "at any time".to_owned(),
-            hours => format!("in {hours} h"),
-        };
-        let text = if self.risks_records() {
-            &mut self.detail
-        } else {
-            &mut self.hint
-        };
-        *text = format!("{text}; retention may delete its unfinished records {when}");
         self
     }
 
@@ -222,7 +192,7 @@ impl ConsumerProblem {
         };
         let describe = format!("to see why: pilgrimage {noun} describe {name}");
         let errors = format!(
-            "its messages are not acknowledged, or cannot be read; `pilgrimage job list {name}` shows their errors, and otherwise the node's log does"
+            "its messages are not acknowledged, or cannot be read; `pilgrimage job list {name} --state running,retrying` shows their errors, and otherwise the node's log does"
         );
         let (what, hint): (String, &str) = match (state, kind) {
             (HealthState::Failing, Schedule) => ("cannot write".into(), &describe),
@@ -247,14 +217,17 @@ impl ConsumerProblem {
             ),
             (HealthState::DeadLetters, _) => (
                 format!("has {count} dead letter{plural}"),
-                "fix the cause, then redrive or discard them before retention deletes them",
+                "fix the cause, then redrive or discard them",
             ),
             (HealthState::RecordsLost, _) => (
                 format!("has lost {records}"),
                 match kind {
-                    Group | Subscription => "retention deleted them before they were processed",
+                    Group => "retention deleted them before they were processed",
+                    Subscription => {
+                        "a trim deleted them, or they failed and it has no dead-letter topic"
+                    }
                     _ => {
-                        "retention deleted them, or they failed and the queue has no dead-letter topic"
+                        "a trim deleted them, they expired without keep_unfinished, or they failed and the queue has no dead-letter topic"
                     }
                 },
             ),

@@ -135,31 +135,6 @@ fn an_old_sample_is_not_healthy() {
 }
 
 #[test]
-fn the_end_of_protection_from_retention_is_announced_three_days_ahead() {
-    let warnings = |states: &[HealthState], hours: u64| {
-        let sample = Sample {
-            states: states.to_vec(),
-            kept_for_ms: Some(hours * 3_600_000),
-            ..working(0, 0)
-        };
-        let monitor = Monitor::default()
-            .observe(vec![(ConsumerKind::Queue, "q".parse().unwrap(), sample)], 0);
-        let problems = monitor.report(0).flat_map(|it| it.problems);
-        Vec::from_iter(
-            problems
-                .filter(ConsumerProblem::risks_records)
-                .map(|it| it.detail),
-        )
-    };
-    for (states, what) in [(&[Paused][..], "is paused"), (&[], "has no consumer")] {
-        let text = format!("queue q {what}; retention may delete its unfinished records");
-        assert_eq!(warnings(states, 73), [""; 0]);
-        assert_eq!(warnings(states, 72), [format!("{text} in 72 h")]);
-        assert_eq!(warnings(states, 0), [format!("{text} at any time")]);
-    }
-}
-
-#[test]
 fn a_lock_that_is_held_beyond_its_length_is_no_stall_until_it_expires() {
     let seen = changes(700, |at| Sample {
         processing_ms: 30_000,

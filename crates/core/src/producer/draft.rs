@@ -202,5 +202,9 @@ impl<'a> Draft<'a> {
             .or_else(|| self.base.keys.get(hash))
             .or_else(|| self.base.cold_keys.get(hash))
             .filter(|known| !self.base.has_outlived(known, known.life_ms(), self.age))
+            .filter(|known| {
+                !(known.is_deduplicating()
+                    && self.base.hosting.has_outlived_jump(known, known.life_ms()))
+            })
     }
 }

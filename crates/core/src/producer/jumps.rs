@@ -59,6 +59,12 @@ impl Jumps {
             || jumps.former_times(now, ms).any(|it| it.contains(&time.0))
     }
 
+    /// Whether `time` may have been stamped before a jump back.
+    pub(super) fn fell_after(&self, time: Timestamp) -> bool {
+        let mut falls = self.made.iter().flatten().filter(|it| it.to < it.from);
+        falls.any(|it| time.0 <= it.from.0.saturating_add(ADOPTION_MS))
+    }
+
     /// The earliest time that was stamped within the last `ms` that have really passed.
     pub fn ago(&self, now: Timestamp, ms: i64) -> Timestamp {
         let (jumps, now) = self.with_announced(now);

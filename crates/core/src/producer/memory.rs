@@ -1,10 +1,7 @@
 //! Keeps what a node remembers for deduplication within its memory limit, without forgetting what a retry
 //! may need (PROTOCOL P8).
-//!
-//! [`Producers`] is a released type, so what only our other crates do with it is in functions.
 
 use std::fmt::Debug;
-use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 pub use super::snapshot::{Capacity, Omitted, read, write};
@@ -99,7 +96,7 @@ pub struct Slot {
 }
 
 /// What a node provides to one state. A state without a host forgets its oldest entries beyond the [`Capacity`].
-pub trait Host: Debug + Send + Sync + RefUnwindSafe {
+pub trait Host: Debug + Send + Sync {
     /// Moves a page to disk.
     fn store(&self, page: &[u8]) -> Slot;
     /// The bytes of a page; none if the disk has failed.
@@ -136,6 +133,16 @@ impl Hosting {
             let is_unheard = UNHEARD_JUMP_MS < time.0.saturating_sub(node.now.0);
             node.jumps.is_recent(stamped, node.now, life_ms)
                 || (is_unheard && node.seems_within(stamped, life_ms.min(MINIMUM_MS)))
+        })
+    }
+
+    /// Whether a key is older than `life_ms` by the time since a jump back, which a log counts only from its next batch on.
+    pub(super) fn has_outlived_jump(&self, key: &Keyed, life_ms: i64) -> bool {
+        self.host.as_ref().is_some_and(|host| {
+            let (node, stamped) = (host.protection(), key.place.append_time);
+            node.jumps.fell_after(stamped)
+                && !node.seems_within(stamped, life_ms)
+                && !node.jumps.is_recent(stamped, node.now, life_ms)
         })
     }
 }

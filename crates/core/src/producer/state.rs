@@ -88,10 +88,15 @@ pub(super) struct Keyed {
 impl Keyed {
     /// How long it is remembered at most.
     pub(super) fn life_ms(&self) -> i64 {
-        match self.fingerprint.ends_with(&Key::DEDUPLICATING) {
+        match self.is_deduplicating() {
             true => 5 * 60_000,
             false => EXPIRE_KEYS_MS,
         }
+    }
+
+    /// Whether it is the id of a FIFO message, which its sender may use again once its life is over.
+    pub(super) fn is_deduplicating(&self) -> bool {
+        self.fingerprint.ends_with(&Key::DEDUPLICATING)
     }
 }
 
@@ -193,7 +198,6 @@ impl Producers {
     }
 
     /// The base offsets of the batches that a snapshot refers to, in order.
-    #[doc(hidden)]
     pub fn offsets(&self) -> Vec<Offset> {
         let mut offsets = Vec::from_iter(self.snapshot_keys().1.map(|(_, it)| it.place.offset));
         for (_, producer) in self.snapshot_producers().1 {
@@ -204,7 +208,6 @@ impl Producers {
     }
 
     /// Each producer with the sequence number of its last record, and when that was appended.
-    #[doc(hidden)]
     pub fn latest(&self) -> impl Iterator<Item = (crate::record::Producer, Timestamp)> {
         self.snapshot_producers().1.map(|(id, it)| {
             let last = crate::record::Producer {

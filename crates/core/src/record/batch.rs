@@ -1,8 +1,11 @@
 //! A whole batch: checked, unpacked, assigned its place in a log.
 
 use std::borrow::Cow;
+use std::cell::Cell;
+use std::io::Read;
 
 use bytes::{Bytes, BytesMut};
+use zstd::zstd_safe::DCtx;
 
 use super::builder::{BatchBuilder, Producer};
 use super::header::{BODY_AT, Codec, HEADER_LEN, Header, HeaderError, flags};
@@ -121,23 +124,7 @@ impl Batch {
                 Cow::Owned(kafka::convert(self).ok_or(BatchError::Unpack(len))?)
             }
             Codec::None => Cow::Borrowed(payload),
-            Codec::Zstd => {
-                // Grows with what really comes out, so that a small forged batch cannot ask for
-                // 32 MiB of memory.
-                let mut out =
-                    Vec::with_capacity((len as usize).min(payload.len().saturating_mul(16)));
-                let mut decoder = zstd::stream::read::Decoder::with_buffer(payload)
-                    .map_err(|_| BatchError::Unpack(len))?;
-                decoder
-                    .window_log_max(limits::ZSTD_WINDOW_LOG)
-                    .map_err(|_| BatchError::Unpack(len))?;
-                std::io::Read::read_to_end(
-                    &mut std::io::Read::take(&mut decoder, u64::from(len) + 1),
-                    &mut out,
-                )
-                .map_err(|_| BatchError::Unpack(len))?;
-                Cow::Owned(out)
-            }
+            Codec::Zstd => Cow::Owned(decompress(payload, len).ok_or(BatchError::Unpack(len))?),
         };
         if payload.len() != len as usize {
             return Err(BatchError::Unpack(len));
@@ -167,7 +154,6 @@ impl Batch {
 
     /// A client's batch as it is appended to a topic with these `settings` at `now`. It must pass
     /// [`check`](Self::check), and each record must pass `also`. Half of a surrogate pair in a JSON value is replaced.
-    #[doc(hidden)]
     pub fn admit(
         self,
         settings: &TopicSettings,
@@ -283,7 +269,6 @@ impl Batch {
     ///
     /// # Errors
     /// When such a batch is damaged.
-    #[doc(hidden)]
     pub fn without_kafka_payload(self) -> Result<Self, BatchError> {
         if !self.header.has_kafka_payload() {
             return Ok(self);
@@ -307,7 +292,6 @@ impl Batch {
     ///
     /// # Errors
     /// When its Kafka payload is malformed.
-    #[doc(hidden)]
     pub fn put_without_kafka_payload(self, to: &mut Vec<u8>) -> Result<(), BatchError> {
         if !self.header.has_kafka_records() {
             to.extend_from_slice(&self.without_kafka_payload()?.bytes);
@@ -367,7 +351,6 @@ impl Batch {
     }
 
     /// The same batch from another producer. One that fails its checksum stays as it is, and so invalid.
-    #[doc(hidden)]
     pub fn with_producer_id(self, producer_id: u64) -> Self {
         if producer_id == self.header.producer_id || self.verify().is_err() {
             return self;
@@ -381,7 +364,6 @@ impl Batch {
     }
 
     /// The same batch with another id, epoch and sequence number. It gets a new checksum, so it must be valid.
-    #[doc(hidden)]
     pub fn with_producer(self, producer: super::Producer) -> Self {
         let mut header = Header {
             producer_id: producer.id,
@@ -469,22 +451,6 @@ impl Batch {
         }))
     }
 
-    /// Whether `next` may share a batch with this one: its neighbour in the same reign, neither
-    /// marked by an idempotent producer nor by append time, with no gap within or between.
-    pub fn may_merge(&self, next: &Self) -> bool {
-        let plain = |header: &Header| {
-            header.producer_id == 0
-                && (header.producer_epoch, header.base_sequence) == (0, 0)
-                && header.extension_len == 0
-                && header.log_flags == 0
-                && header.record_count.checked_sub(1) == Some(header.last_offset_delta)
-        };
-        plain(&self.header)
-            && plain(&next.header)
-            && self.header.leader_epoch == next.header.leader_epoch
-            && self.header.end_offset() == next.header.base_offset
-    }
-
     /// The same batch chained to another predecessor: what rewriting a sealed segment needs.
     #[must_use]
     pub fn rechained(&self, prev_crc: u32) -> Self {
@@ -499,6 +465,32 @@ impl Batch {
             bytes: bytes.freeze(),
         }
     }
+}
+
+/// A context keeps the window of its last frame. Beside a larger one, a new context costs little.
+const KEPT_CONTEXT_BYTES: usize = 512 * 1024;
+
+thread_local! {
+    /// Creating a context takes longer than decompressing a small batch.
+    static CONTEXT: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
+}
+
+/// The content of zstd frames, up to one byte more than `len`.
+fn decompress(frames: &[u8], len: u32) -> Option<Vec<u8>> {
+    let kept = CONTEXT.try_with(Cell::take).ok().flatten();
+    let mut context = kept.or_else(DCtx::try_create)?;
+    let mut decoder = zstd::stream::read::Decoder::with_context(frames, &mut context);
+    decoder.window_log_max(limits::ZSTD_WINDOW_LOG).ok()?;
+    // Grows with what really comes out, so that a small forged batch cannot ask for 32 MiB of memory.
+    let mut out = Vec::with_capacity((len as usize).min(frames.len().saturating_mul(16)));
+    decoder
+        .take(u64::from(len) + 1)
+        .read_to_end(&mut out)
+        .ok()?;
+    if context.sizeof() <= KEPT_CONTEXT_BYTES {
+        let _ = CONTEXT.try_with(|kept| kept.set(Some(context)));
+    }
+    Some(out)
 }
 
 /// A batch's records, ready to iterate.
@@ -619,5 +611,30 @@ pub fn split_batches(mut bytes: Bytes) -> Result<Vec<Batch>, BatchError> {
 impl From<Batch> for Bytes {
     fn from(batch: Batch) -> Self {
         batch.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn has_context() -> bool {
+        let context = CONTEXT.take();
+        let has_context = context.is_some();
+        CONTEXT.set(context);
+        has_context
+    }
+
+    #[test]
+    fn a_thread_keeps_a_small_zstd_context_and_no_frame_affects_the_next() {
+        let frame = |bytes| zstd::bulk::compress(&vec![7; bytes], 1).unwrap();
+        let small = frame(1000);
+        assert_eq!(decompress(&small, 10), Some(vec![7; 11]));
+        assert!(has_context());
+        assert_eq!(decompress(&small, 1000), Some(vec![7; 1000]));
+        assert_eq!(decompress(&small[..small.len() - 1], 1000), None);
+        assert_eq!(decompress(&small, 1000), Some(vec![7; 1000]));
+        assert_eq!(decompress(&frame(4 << 20), 4 << 20), Some(vec![7; 4 << 20]));
+        assert!(!has_context());
     }
 }

@@ -62,7 +62,6 @@ impl BatchBuilder {
     }
 
     /// The same for a batch that may belong to a Kafka transaction.
-    #[doc(hidden)]
     pub fn tagged(payload: usize, tag: Option<TransactionTag>, extension: Extension) -> Self {
         let mut bytes = Vec::with_capacity(HEADER_LEN + payload);
         bytes.resize(HEADER_LEN, 0);
@@ -91,7 +90,6 @@ impl BatchBuilder {
     }
 
     /// As [`push`](Self::push), for a record that may be a real dead letter.
-    #[doc(hidden)]
     pub fn push_from_queue(&mut self, record: &Record, now: Timestamp) {
         self.put(self.count, record, now, false);
     }
@@ -132,7 +130,6 @@ impl BatchBuilder {
 
     /// Gives away the bytes of the records that were added since the last time, and goes on counting: another
     /// builder [takes them over](Self::take_over), and makes the batch.
-    #[doc(hidden)]
     pub fn hand_over(&mut self, to: &mut Vec<u8>) {
         to.extend(self.bytes.drain(self.start..));
         self.bytes.shrink_to_fit();
@@ -140,13 +137,11 @@ impl BatchBuilder {
     }
 
     /// Adds records as another builder has handed them over.
-    #[doc(hidden)]
     pub fn take_over(&mut self, records: &[u8]) {
         self.bytes.extend_from_slice(records);
     }
 
     /// Of all records that were added, handed over or not.
-    #[doc(hidden)]
     pub fn outline(&self) -> Outline {
         Outline {
             count: self.count,
@@ -156,7 +151,6 @@ impl BatchBuilder {
     }
 
     /// The same records with what was known only after the last of them.
-    #[doc(hidden)]
     pub fn completed(mut self, outline: Outline, extension: Extension) -> Self {
         let mut marks = Vec::new();
         extension.put(&mut marks);

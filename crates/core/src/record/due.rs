@@ -9,7 +9,8 @@ use crate::types::{
 /// The header of a record that says when it is to be delivered at the earliest: milliseconds since
 /// the epoch, a date, or RFC 3339.
 pub const DELIVER_AT: &str = "deliver-at";
-/// The same, counted from the record's own time: milliseconds, or with a unit, such as `90s`.
+/// The same, counted from the record's own time: a duration such as `90s`, or a number of milliseconds that does not
+/// look like seconds.
 pub const DELIVER_AFTER: &str = "deliver-after";
 /// The start of 9999, the last year that RFC 3339 can name.
 const FAR_FUTURE: Timestamp = Timestamp(253_370_764_800_000);
@@ -88,15 +89,11 @@ pub(super) fn check_due<'a>(
 fn too_late(name: &str, delay_ms: i64) -> InvalidRecord {
     const YEAR_MS: i64 = 365 * 86_400_000;
     let years = delay_ms / YEAR_MS;
-    if years < 30 || !name.eq_ignore_ascii_case(DELIVER_AFTER) {
-        let header = name.to_owned();
-        return InvalidRecord::DueTooLate { header };
+    let header = name.to_owned();
+    match years < 30 || !name.eq_ignore_ascii_case(DELIVER_AFTER) {
+        true => InvalidRecord::DueTooLate { header },
+        false => InvalidRecord::DelayIsTime { header, years },
     }
-    let header = format!(
-        "{name} is a delay of {years} years, which looks like a time since the epoch: send a time \
-         as {DELIVER_AT}, or give the client a Date or a datetime"
-    );
-    InvalidRecord::Due { header }
 }
 
 /// Whether the value of a delivery header has only one likely meaning.
@@ -107,35 +104,27 @@ fn is_clear(name: &str, value: &[u8], sent: Timestamp) -> bool {
     match (name.eq_ignore_ascii_case(DELIVER_AT), text.parse::<i64>()) {
         (true, Ok(_)) => !is_other_notation(text),
         (true, Err(_)) => parse_time(text, sent).is_some(),
-        (false, number) => number.is_ok() || parse_span(text).is_some(),
+        (false, Ok(number)) => !looks_like_seconds(number),
+        (false, Err(_)) => parse_span(text).is_some(),
     }
 }
 
-impl Record {
-    /// As [`check_due`](Self::check_due), but allows a delivery header that is no time at all, which queues ignore.
-    #[doc(hidden)]
-    pub fn check_readable_due(
-        &self,
-        settings: &TopicSettings,
-        now: Timestamp,
-    ) -> Result<(), InvalidRecord> {
-        let headers = self
-            .headers
-            .iter()
-            .map(|(name, value)| (name.as_str(), &value[..]))
-            .filter(|(name, value)| says_when(name) && due(name, value, now).is_some());
-        check_due_on_append(headers, self.timestamp.unwrap_or(now), settings, now)
-    }
+/// Whether a delay without a unit is under a second, or is a round time in seconds but none in milliseconds.
+fn looks_like_seconds(delay: i64) -> bool {
+    const FIVE_MINUTES: i64 = 300;
+    const WEEK: i64 = 7 * 24 * 3_600;
+    let is_round = delay % FIVE_MINUTES == 0 && delay <= WEEK;
+    (1..1_000).contains(&delay) || (is_round && delay % 500 != 0)
+}
 
+impl Record {
     /// Whether it has a delivery header that is no time at all.
-    #[doc(hidden)]
     pub fn has_unreadable_due(&self, now: Timestamp) -> bool {
         let mut headers = self.headers.iter();
         headers.any(|(name, value)| says_when(name) && due(name, value, now).is_none())
     }
 
     /// Rewrites the delivery times that only earlier releases accepted, such as `5M`, as queues read them.
-    #[doc(hidden)]
     pub fn with_clear_due(mut self, sent: Timestamp) -> Self {
         for (name, value) in &mut self.headers {
             if says_when(name) && !is_clear(name, value, sent) {
@@ -167,7 +156,7 @@ pub(super) fn expected_due(header: &str) -> &'static str {
              (multiply seconds by 1000)"
         }
         false => {
-            "milliseconds or a duration such as 90s, 5m, 12h or 7d; write months as days, not with M"
+            "a duration with a unit, such as 90ms, 90s, 5m, 12h or 7d; write months as days, not with M"
         }
     }
 }
@@ -195,6 +184,7 @@ mod tests {
         for (name, stored, written) in [
             (DELIVER_AFTER, "5M", "300000ms"),
             (DELIVER_AFTER, "5m", "5m"),
+            (DELIVER_AFTER, "90", "90ms"),
             (
                 DELIVER_AT,
                 "2026-12-28T09:00[Tokyo]",
@@ -206,6 +196,19 @@ mod tests {
             let record = |value: &str| Record::text("x").with_header(name, value.to_owned());
             assert_eq!(record(stored).with_clear_due(NOW), record(written));
             assert!(check(name, written, 0, TimestampType::default()).is_ok());
+        }
+    }
+
+    #[test]
+    fn a_number_that_reads_like_seconds_is_refused() {
+        let is_valid = |value| check("Deliver-After", value, 0, TimestampType::default()).is_ok();
+        for value in ["1", "90", "+90", "999", "1800", "3600", "86400", "604800"] {
+            assert!(!is_valid(value), "{value}");
+        }
+        for value in [
+            "0", "90ms", "90s", "1000", "1500", "90000", "3600000", "608400",
+        ] {
+            assert!(is_valid(value), "{value}");
         }
     }
 

@@ -131,7 +131,6 @@ impl Header {
     }
 
     /// Whether its records are as a Kafka producer has sent them, compressed or not.
-    #[doc(hidden)]
     pub fn has_kafka_payload(&self) -> bool {
         self.log_flags & flags::KAFKA != 0
     }
@@ -143,13 +142,11 @@ impl Header {
     }
 
     /// Whether its records are compressed, by us or by a Kafka producer.
-    #[doc(hidden)]
     pub fn is_compressed(&self) -> bool {
         self.codec == Codec::Zstd || self.log_flags & flags::KAFKA_PAYLOAD != 0
     }
 
     /// Whether the batch is longer than a log takes.
-    #[doc(hidden)]
     pub fn is_too_long(&self) -> bool {
         let growth = if self.key_id == 0 { 0 } else { MAX_GROWTH };
         limits::BATCH_BYTES + growth < self.batch_len as usize

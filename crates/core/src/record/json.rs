@@ -40,6 +40,14 @@ pub fn check_json(json: &str) -> Result<(), InvalidRecord> {
     Ok(())
 }
 
+/// Whether `text` is a JSON object or array that a record may hold. Other text costs a look at its first
+/// character. A number or a quoted word is as likely to be meant as text.
+pub fn is_json_document(text: &str) -> bool {
+    matches!(text.trim_ascii_start().as_bytes(), [b'{' | b'[', ..])
+        && super::is_json(text)
+        && check_json(text).is_ok()
+}
+
 /// The JSON text with `\ufffd` in place of each escaped half of a surrogate pair. Such a half remains when JavaScript
 /// cuts a string inside an emoji, and many parsers refuse it. Text without one is returned without a copy.
 pub fn well_formed_json(json: Bytes) -> Bytes {

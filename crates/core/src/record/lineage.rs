@@ -85,7 +85,7 @@ mod tests {
         let forged = lineage.mark(Record::text("x"));
         assert_eq!(&forged.headers[0].1[..], b"0:7:-5/2:9:1000");
         assert_eq!(Lineage::of_copy(topic, &forged), None);
-        let copy = RedrivenCopy::mark(&forged, topic, &"mails".parse().unwrap(), None);
+        let copy = RedrivenCopy::mark(&forged, topic, &"mails".parse().unwrap());
         assert_eq!(Lineage::of_copy(topic, &copy), Some(lineage));
     }
 }

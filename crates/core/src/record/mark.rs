@@ -48,8 +48,7 @@ impl Key {
     /// Ends the fingerprint of a [deduplicating](Self::deduplicating) key. No topic has so many partitions.
     pub(crate) const DEDUPLICATING: [u8; 4] = [0xff; 4];
 
-    /// A key that matches whatever its records are, for five minutes. From cluster level 4.
-    #[doc(hidden)]
+    /// A key that matches whatever its records are, for five minutes.
     pub fn deduplicating(identity: &str, arrived: Timestamp) -> Self {
         let mut fingerprint = [0; 16];
         fingerprint[12..].copy_from_slice(&Self::DEDUPLICATING);
@@ -81,7 +80,6 @@ pub struct Extension {
 
 impl Extension {
     /// Bytes that it takes in a batch.
-    #[doc(hidden)]
     pub fn size(&self) -> usize {
         let mut bytes = Vec::new();
         self.put(&mut bytes);
@@ -114,7 +112,7 @@ impl Extension {
     }
 
     fn parse(mut rest: &[u8]) -> Option<Self> {
-        // This struct is released, so that field has a type of its own.
+        // That field has a type of its own.
         if TransactionTag::parse(rest).is_some() {
             rest = &rest[TransactionTag::LEN..];
         }
@@ -207,7 +205,6 @@ impl Mark {
     }
 
     /// As [`Mark::of`], for an extension that is known, or lost.
-    #[doc(hidden)]
     pub fn with(header: &Header, extension: Extension) -> Self {
         let Extension { sent, key, part } = extension;
         Self {
@@ -396,7 +393,6 @@ mod tests {
         assert!(!is_marked(nobody.unwrap().bytes()));
         let packed = keyed.compressed(3).unwrap().unwrap();
         assert_eq!(mark(&packed).key, Some(KEY));
-        assert!(!keyed.may_merge(&keyed) && !plain.may_merge(&plain));
 
         let late = plain.with_key(KEY).unwrap();
         late.verify().unwrap();

@@ -26,7 +26,6 @@ mod sparse;
 mod tests;
 mod trace;
 mod transaction_tag;
-#[doc(hidden)]
 pub mod varint;
 
 pub use batch::Unpacked;
@@ -42,7 +41,9 @@ pub use expansion::{largest_compressed, largest_compressed_in, largest_sparse};
 pub use gaps::count_records;
 pub use gaps::with_records;
 pub use header::{Codec, HEADER_LEN, Header, HeaderError, MAGIC, flags};
-pub use json::{REPLACEMENT_ESCAPE, check_json, replace_half_surrogates, well_formed_json};
+pub use json::{
+    REPLACEMENT_ESCAPE, check_json, is_json_document, replace_half_surrogates, well_formed_json,
+};
 pub use lineage::{Lineage, RecordId};
 pub use mark::{Extension, Fingerprint, Key, Mark, PartOf, Sent, hash_key, is_marked};
 pub use partitioner::{murmur2, partition_for_key};
@@ -74,7 +75,7 @@ pub enum Format {
 }
 
 impl Format {
-    #[doc(hidden)]
+    /// The format with this number in a record's attributes, if there is one.
     #[inline]
     pub fn from_bits(bits: u8) -> Option<Self> {
         Some(match bits {
@@ -164,7 +165,6 @@ impl Record {
     }
 
     /// Applies [`well_formed_json`] to a JSON value.
-    #[doc(hidden)]
     pub fn make_well_formed(&mut self) {
         if self.format == Format::Json {
             self.value = self.value.take().map(well_formed_json);
@@ -172,7 +172,6 @@ impl Record {
     }
 
     /// Refuses a record that has an invalid delivery time, or one beyond its topic's retention.
-    #[doc(hidden)]
     pub fn check_due(&self, settings: &TopicSettings, now: Timestamp) -> Result<(), InvalidRecord> {
         let headers = self.headers.iter();
         let headers = headers.map(|(name, value)| (name.as_str(), value.as_ref()));
@@ -180,7 +179,6 @@ impl Record {
     }
 
     /// As [`check`](Self::check), but with any headers, as Kafka clients may write them.
-    #[doc(hidden)]
     #[inline]
     pub fn check_with_any_headers(&self, max_record_bytes: u32) -> Result<(), InvalidRecord> {
         check_record(self.shape(), std::iter::empty(), max_record_bytes)
@@ -282,6 +280,7 @@ pub const MAX_TIMESTAMP: i64 = 253_402_300_799_999;
 
 /// Why a record was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum InvalidRecord {
     /// Larger than its topic allows.
     #[error(
@@ -309,11 +308,22 @@ pub enum InvalidRecord {
         limits::HEADER_BYTES
     )]
     TooManyHeaders,
-    /// A delivery header is not valid, the record does not match its topic's schema, or it lacks a required key.
-    #[error("{}", describe_due(.header))]
+    /// A delivery header is not valid.
+    #[error("{header} must be {}", expected_due(.header))]
     Due {
-        /// The delivery header; in the other cases, the whole message.
+        /// The delivery header.
         header: String,
+    },
+    /// A delay is so long that its sender has meant a time.
+    #[error(
+        "{header} is a delay of {years} years, which looks like a time since the epoch: send a time \
+         as {DELIVER_AT}, or give the client a Date or a datetime"
+    )]
+    DelayIsTime {
+        /// The header with the delay.
+        header: String,
+        /// The delay.
+        years: i64,
     },
     /// The message would be deleted before it is due.
     #[error(
@@ -324,6 +334,11 @@ pub enum InvalidRecord {
         /// The header that says when.
         header: String,
     },
+    /// A record of a batch would pass for a redriven copy, which consumers skip.
+    #[error(
+        "the header redriven-for marks the record as a redriven copy in this topic: write it without that header"
+    )]
+    MarkedAsRedriven,
     /// Marked as text, but not UTF-8.
     #[error("the value is marked as text but is not UTF-8")]
     NotText,
@@ -336,14 +351,6 @@ pub enum InvalidRecord {
     /// Marked as JSON, but does not parse.
     #[error("the value is marked as JSON but is not one JSON value")]
     NotJson,
-}
-
-/// The released enum cannot gain a variant, so `Due` also carries schema violations.
-fn describe_due(header: &str) -> String {
-    match says_when(header) {
-        true => format!("{header} must be {}", expected_due(header)),
-        false => header.to_owned(),
-    }
 }
 
 /// A record where it stands in a log.

@@ -103,7 +103,6 @@ impl<'a> RecordRef<'a> {
     }
 
     /// Whether it is marked as a client's record that only looks like a dead letter.
-    #[doc(hidden)]
     pub fn is_lookalike(&self) -> bool {
         !self.is_from_kafka && lookalike::has_mark(self.headers)
     }
@@ -240,7 +239,6 @@ impl<'a> Records<'a> {
     }
 
     /// Skips the records before `offset` without decoding them.
-    #[doc(hidden)]
     pub fn skip_to(mut self, offset: Offset) -> Self {
         let wanted = offset.0.saturating_sub(self.base_offset.0);
         if self.formats.is_some() {

@@ -8,12 +8,11 @@ use super::{Batch, Header, Record, RecordRef, hash_key};
 use crate::types::{GroupName, Offset, TopicId};
 
 /// The header of a dead letter that names its queue.
-#[doc(hidden)]
 pub const DEAD_LETTER_QUEUE: &str = "dead-letter-queue";
 /// Names the queue or subscription that a copy is for, followed by its [`suffix`].
 const FOR: &str = "redriven-for";
-/// On a compacted topic below cluster level 5, the offset of the record that the copy replaces. A second one names
-/// the root.
+/// In a copy that was written to a compacted topic below cluster level 5, the offset of the record that it replaces.
+/// A second one names the root.
 const REPLACES: &str = "redriven-replaces";
 
 /// What the headers of a redriven copy say.
@@ -28,19 +27,10 @@ pub struct RedrivenCopy<'a> {
 }
 
 impl<'a> RedrivenCopy<'a> {
-    /// `record` with the headers of a copy for `queue` in `topic`. `replaces` yields the replaced record, if any, and
-    /// then its root, if it has one.
-    pub fn mark(
-        record: &Record,
-        topic: TopicId,
-        queue: &GroupName,
-        replaces: impl IntoIterator<Item = Offset>,
-    ) -> Record {
+    /// `record` with the header of a copy for `queue` in `topic`.
+    pub fn mark(record: &Record, topic: TopicId, queue: &GroupName) -> Record {
         let suffix = suffix(topic, record.key.as_deref(), record.value.as_deref());
-        let marked = record.clone().with_header(FOR, owner(queue) + &suffix);
-        replaces.into_iter().fold(marked, |marked, offset| {
-            marked.with_header(REPLACES, offset.to_string())
-        })
+        record.clone().with_header(FOR, owner(queue) + &suffix)
     }
 
     /// Whether a redrive adds a header of this name.
@@ -85,6 +75,11 @@ impl<'a> RedrivenCopy<'a> {
         })
     }
 
+    /// Whether groups and plain reads skip it. They do unless it replaces its original.
+    pub fn is_skipped(self) -> bool {
+        self.replaces.is_none()
+    }
+
     /// Whether it was a dead letter of `queue`.
     pub fn is_for(&self, queue: &GroupName) -> bool {
         self.owner == owner(queue).as_bytes()
@@ -109,13 +104,13 @@ fn may_be_copy(batch: &Header) -> bool {
     batch.record_count == 1
 }
 
-/// Leaves out the redriven copies that consumer groups skip: all but those that replace their originals.
+/// Leaves out the redriven copies that [are skipped](RedrivenCopy::is_skipped).
 pub fn without_redriven(batches: &Bytes) -> Bytes {
     let is_skipped = |mut bytes: Bytes| {
         let batch = Batch::take(&mut bytes).ok()?;
         let unpacked = batch.unpack().ok()?;
         let record = unpacked.records().next()?.ok()?;
-        Some(RedrivenCopy::of(&batch.header, &record)?.replaces.is_none())
+        Some(RedrivenCopy::of(&batch.header, &record)?.is_skipped())
     };
     retain_batches(batches, |header, range| {
         !may_be_copy(header) || is_skipped(batches.slice(range)) != Some(true)
@@ -140,7 +135,11 @@ mod tests {
     }
 
     fn copy(queue: &GroupName, replaces: Option<Offset>) -> Record {
-        RedrivenCopy::mark(&Record::text("x"), TOPIC, queue, replaces)
+        let marked = RedrivenCopy::mark(&Record::text("x"), TOPIC, queue);
+        match replaces {
+            Some(offset) => marked.with_header(REPLACES, offset.to_string()),
+            None => marked,
+        }
     }
 
     #[test]
@@ -181,7 +180,7 @@ mod tests {
             ..copy(&queue, None)
         };
         for record in [
-            RedrivenCopy::mark(&Record::text("x"), other, &queue, None),
+            RedrivenCopy::mark(&Record::text("x"), other, &queue),
             Record::text("x").with_header(FOR, "queue:mails"),
             copy(&queue, None).with_key("k"),
             edited,

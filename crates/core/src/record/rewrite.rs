@@ -1,5 +1,7 @@
 //! Rewritten batches, which compaction, recompression and mirrors make. Layout: `docs/internals/log_format.md`, "Rewritten batch".
 
+use std::ops::Range;
+
 use bytes::{Bytes, BytesMut};
 
 use super::TransactionTag;
@@ -12,6 +14,8 @@ use crate::types::{Offset, Timestamp};
 
 /// The `durable_at_append` of a rewritten batch. A flag bit would make released clients refuse the batch.
 pub(super) const REWRITTEN: Offset = Offset(u64::MAX);
+/// The `base_sequence` of a rewritten batch without a mark whose records were all appended at its `append_time`.
+const UNMERGED: u32 = 1;
 /// The length from which a batch's span no longer fits its header.
 const SPAN_LIMIT: u64 = 1 << 32;
 
@@ -22,13 +26,17 @@ impl Header {
     }
 
     /// Whether some records may have been appended before `append_time`. A batch that keeps its mark is never merged.
-    #[doc(hidden)]
     pub fn may_be_merged(&self) -> bool {
-        self.is_rewritten() && (!self.is_marked() || self.append_time.0 == 0)
+        let is_alone = self.is_marked() || self.keeps_append_time();
+        self.is_rewritten() && (!is_alone || self.append_time.0 == 0)
+    }
+
+    /// Whether compaction has left the batch unmerged for the sake of its append time.
+    pub fn keeps_append_time(&self) -> bool {
+        self.is_rewritten() && !self.is_marked() && self.base_sequence == UNMERGED
     }
 
     /// The `prev_crc` of the batch that was appended after this one, if it is known.
-    #[doc(hidden)]
     pub fn link(&self) -> Option<u32> {
         match self.is_rewritten() {
             true => Some(self.prev_crc).filter(|crc| *crc != 0),
@@ -37,7 +45,6 @@ impl Header {
     }
 
     /// Whether the chain allows this batch after one with that [`link`](Self::link).
-    #[doc(hidden)]
     pub fn continues(&self, link: Option<u32>) -> bool {
         self.is_rewritten() || link.is_none_or(|crc| crc == self.prev_crc)
     }
@@ -45,7 +52,6 @@ impl Header {
 
 impl Batch {
     /// The same body as a rewritten batch.
-    #[doc(hidden)]
     pub fn to_rewritten(&self) -> Self {
         let mut batch = self.clone();
         batch.header.durable_at_append = REWRITTEN;
@@ -91,13 +97,27 @@ impl Span {
 
     /// A span for a reader's copy of some records of `source`, which [may be merged](Header::may_be_merged) only if
     /// `source` may. It needs at least one record, and must not be stored.
-    #[doc(hidden)]
     pub fn excerpt(source: &Header, base: Offset) -> Self {
         let mut span = Self::new(source, base);
         if !source.may_be_merged() {
             span.header.durable_at_append = Offset::ZERO;
         }
         span
+    }
+
+    /// An uncompressed batch for readers, with the `records` that `source` has among these `offsets`, and with its append
+    /// time. It needs at least one record, and must not be stored.
+    pub fn piece(
+        source: &Header,
+        offsets: Range<Offset>,
+        records: &[RecordRef<'_>],
+    ) -> Result<Batch, BatchError> {
+        let mut span = Self::new(source, offsets.start);
+        span.add(source, records);
+        span.end_at(offsets.end);
+        span.header.durable_at_append = source.durable_at_append;
+        span.header.append_time = source.append_time;
+        span.build(None, None)
     }
 
     /// A span that keeps the marks of `stored`. It must cover that batch and no other.
@@ -109,6 +129,11 @@ impl Span {
         span.header.base_sequence = source.base_sequence;
         span.extension = stored.extension()?;
         Ok(span)
+    }
+
+    /// Declares that all its records come from one append, with which it ends. It must have no mark.
+    pub fn keep_append_time(&mut self) {
+        self.header.base_sequence = UNMERGED;
     }
 
     /// The same span as a batch of a Kafka transaction.

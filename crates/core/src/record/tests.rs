@@ -267,8 +267,6 @@ fn neighbours_merge_into_one_batch_with_the_same_records() {
         .unwrap();
         batches.push(Batch::take(&mut bytes.freeze()).unwrap());
     }
-    assert!(batches.windows(2).all(|pair| pair[0].may_merge(&pair[1])));
-    assert!(!batches[1].may_merge(&batches[0]) && !batches[0].may_merge(&batches[2]));
     let merged = Batch::merged(&batches, 9).unwrap().unwrap();
     let apart: Vec<_> = batches
         .iter()

@@ -103,7 +103,6 @@ impl TransactionKey {
 
 impl Batch {
     /// Its part in a Kafka transaction, for people who inspect a log.
-    #[doc(hidden)]
     pub fn describe_transaction(&self) -> Option<String> {
         let TransactionTag { key, marker } = TransactionTag::of(self.bytes())?;
         let part = match marker {

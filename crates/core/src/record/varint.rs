@@ -1,5 +1,6 @@
 //! LEB128 variable-length integers, zigzag for signed ones.
 
+/// Appends an integer.
 #[inline]
 pub fn put(to: &mut Vec<u8>, mut value: u64) {
     while 0x80 <= value {
@@ -9,6 +10,7 @@ pub fn put(to: &mut Vec<u8>, mut value: u64) {
     to.push(value as u8);
 }
 
+/// Appends a signed integer.
 #[inline]
 pub fn put_signed(to: &mut Vec<u8>, value: i64) {
     put(to, zigzag(value));
@@ -48,6 +50,7 @@ pub fn take(from: &mut &[u8]) -> Option<u64> {
     None
 }
 
+/// As [`take`], for a signed integer.
 #[inline]
 pub fn take_signed(from: &mut &[u8]) -> Option<i64> {
     let raw = take(from)?;

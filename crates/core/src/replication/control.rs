@@ -163,20 +163,6 @@ pub fn fence(
     }
 }
 
-/// A node is no longer fenced (N6): it leads what waits for it.
-pub fn unfence(
-    record: &mut PartitionRecord,
-    node: NodeId,
-    min: u32,
-    unfenced: impl Fn(NodeId) -> bool,
-) -> Change {
-    let complete = record.isr.contains(&node) || record.elr.contains(&node);
-    if record.leader.is_some() || !complete {
-        return Change::None;
-    }
-    elect(record, min, unfenced, None)
-}
-
 /// A node may have lost records of this partition (N3): it is no longer eligible.
 pub fn drop_eligibility(
     record: &mut PartitionRecord,

@@ -97,7 +97,6 @@ impl Follower {
     }
 
     /// Whether the leader has reported committed records that this log lacks.
-    #[doc(hidden)]
     pub fn is_behind(&self) -> bool {
         self.log.log_end < self.told
     }
@@ -186,7 +185,6 @@ impl Follower {
 
     /// The leader has continued an earlier response without a fetch (F7). Such a response can only append, and only
     /// at the log end. After [`Step::Wait`], fetch again.
-    #[doc(hidden)]
     pub fn continued(&mut self, continuation: &Fetch, answer: &FetchAnswer) -> Step {
         let replica = self.record.replica(self.own);
         let fits = self.unbroken_since <= continuation.round
@@ -204,7 +202,6 @@ impl Follower {
     }
 
     /// From now on, no response to an earlier fetch is used.
-    #[doc(hidden)]
     pub fn abandon_fetches(&mut self) {
         self.round += 1;
         self.unbroken_since = self.round;

@@ -155,14 +155,12 @@ impl Leader {
     }
 
     /// Sets the nodes that are held out for being slow.
-    #[doc(hidden)]
     pub fn hold_out(&mut self, nodes: &BTreeSet<NodeId>) {
         self.held_out.clone_from(nodes);
     }
 
     /// E10: whether an `acks=all` append may wait for replicas that are held out. They have followed all along, and
     /// join as soon as the ISR is too small.
-    #[doc(hidden)]
     pub fn expects_enough_replicas(&self, now_ms: u64) -> bool {
         let record = &self.view.record;
         let returning = self.held_out.iter().filter(|node| {
@@ -190,11 +188,6 @@ impl Leader {
     /// The log's ends and the high watermark.
     pub fn log(&self) -> LogPosition {
         self.log
-    }
-
-    /// Whether the view said that another reign has begun. Everything is refused from then on.
-    pub fn is_deposed(&self) -> bool {
-        self.deposed
     }
 
     /// Whether an `acks=all` append may be taken (A1): enough replicas are in sync to commit it.
@@ -235,13 +228,11 @@ impl Leader {
     }
 
     /// The records below `log_start` are deleted.
-    #[doc(hidden)]
     pub fn trimmed(&mut self, log_start: Offset) {
         self.log_start = self.log_start.max(log_start);
     }
 
     /// Which replicas have deleted the records below `before` (C4).
-    #[doc(hidden)]
     pub fn trimmed_on(&self, before: Offset) -> TrimmedOn {
         let start = |node| self.followers.get(&node).map(|it| it.log_start);
         let has_trimmed = |node| node == self.own || before <= start(node).unwrap_or(Offset::ZERO);
@@ -302,7 +293,6 @@ impl Leader {
     }
 
     /// Answers a [continuation](super::pipeline::Pipeline), which says nothing about what the follower has stored (F7).
-    #[doc(hidden)]
     pub fn continued(&self, continuation: &Fetch, log_start: Offset) -> FetchAnswer {
         if let Some(refused) = self.refusal(continuation) {
             return refused;

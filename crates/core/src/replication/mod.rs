@@ -10,18 +10,14 @@
 //! synced.
 
 pub mod control;
-#[doc(hidden)]
 pub mod election;
 mod epochs;
 mod fetch;
 mod follower;
 mod heir;
 mod leader;
-#[doc(hidden)]
 pub mod pipeline;
-#[doc(hidden)]
 pub mod restore;
-#[doc(hidden)]
 pub mod slow;
 #[doc(hidden)]
 pub mod testing;

@@ -1,4 +1,4 @@
-//! What `cluster recover` and the restore of a backup do to a partition's record (PROTOCOL 2.20).
+//! What `cluster recover`, the restore of a backup and a start do to a partition's record (PROTOCOL 2.20).
 
 use std::collections::BTreeSet;
 
@@ -46,6 +46,31 @@ pub fn move_to(record: &mut PartitionRecord, replica: Replica) {
     };
 }
 
+/// B5: moves the epoch of a leader that was just elected above `floor`, unless it was in sync `before`. After a start
+/// of the whole cluster, no first leader was.
+pub fn skip_to(
+    record: &mut PartitionRecord,
+    before: &PartitionRecord,
+    floor: impl FnOnce() -> LeaderEpoch,
+) {
+    if record.leader.is_none_or(|it| before.isr.contains(&it)) {
+        return;
+    }
+    let skip = floor()
+        .0
+        .saturating_add(1)
+        .saturating_sub(record.leader_epoch.0);
+    // A recovery or a restore has noted an epoch without a leader, which must follow all lost ones too.
+    let is_unused = |epoch: &LeaderEpoch| match before.leader {
+        Some(_) => before.leader_epoch < *epoch,
+        None => before.leader_epoch <= *epoch,
+    };
+    let unclean = record.unclean_epochs.iter_mut().filter(|it| is_unused(it));
+    for epoch in unclean.chain([&mut record.leader_epoch]) {
+        epoch.0 += skip;
+    }
+}
+
 /// Whether the partition was restored, and waits for the replicas in its last known ELR.
 pub fn awaits_election(record: &PartitionRecord) -> bool {
     record.unclean_ends.last() == Some(&RESTORED)
@@ -66,4 +91,35 @@ pub(super) fn has_lone_survivor(record: &PartitionRecord) -> bool {
     record.isr.len() == 1
         && record.elr.is_empty()
         && ends.any(|end| [RESTORED, UNKNOWN_END].contains(end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The epochs of a partition once node 1 leads it in epoch 8, with a floor of 100.
+    fn elected(leader: Option<u32>, isr: &[u32], unclean: &[u32]) -> (u32, Vec<u32>) {
+        let before = PartitionRecord {
+            leader: leader.map(NodeId),
+            leader_epoch: LeaderEpoch(7),
+            isr: isr.iter().copied().map(NodeId).collect(),
+            unclean_epochs: unclean.iter().copied().map(LeaderEpoch).collect(),
+            ..PartitionRecord::default()
+        };
+        let mut record = PartitionRecord {
+            leader: Some(NodeId(1)),
+            leader_epoch: LeaderEpoch(8),
+            ..before.clone()
+        };
+        skip_to(&mut record, &before, || LeaderEpoch(100));
+        let unclean = record.unclean_epochs.iter().map(|epoch| epoch.0);
+        (record.leader_epoch.0, unclean.collect())
+    }
+
+    #[test]
+    fn only_a_leader_from_outside_the_isr_skips_and_no_epoch_with_records_moves() {
+        assert_eq!(elected(Some(2), &[1, 2], &[3]), (8, vec![3]));
+        assert_eq!(elected(Some(2), &[2], &[7]), (101, vec![7]));
+        assert_eq!(elected(None, &[], &[3, 7]), (101, vec![3, 100]));
+    }
 }

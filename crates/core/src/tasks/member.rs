@@ -9,20 +9,36 @@ pub trait Member {
     /// What a poll returns.
     type Record;
     /// The offset that follows the records of one partition.
-    type Position;
+    type Position: Clone;
+    /// What the coordinator knows the member by.
+    type Id;
     /// Why a request failed.
     type Error;
 
-    /// Sends one poll, which commits the [`uncommitted`](Self::uncommitted) positions if `commits`. Its response
-    /// replaces them.
+    /// Sends one poll with a `commit`. Its response replaces the [`uncommitted`](Self::uncommitted) positions.
     fn send_poll(
         &mut self,
-        commits: bool,
+        commit: Vec<Self::Position>,
         wait: Duration,
     ) -> impl Future<Output = Result<Vec<Self::Record>, Self::Error>> + Send;
 
     /// Sends one heartbeat.
     fn send_heartbeat(&self) -> impl Future<Output = Result<(), Self::Error>> + Send;
+
+    /// Commits positions without a poll.
+    fn send_commit(
+        &self,
+        commit: Vec<Self::Position>,
+    ) -> impl Future<Output = Result<(), Self::Error>> + Send;
+
+    /// Takes the member out of its group.
+    fn send_leave(&self, id: Self::Id) -> impl Future<Output = Result<(), Self::Error>> + Send;
+
+    /// Its id, once the group may know it.
+    fn id(&self) -> Option<Self::Id>;
+
+    /// Whether it has an instance name, under which it will come back.
+    fn is_static(&self) -> bool;
 
     /// The code of an error that the coordinator has returned.
     fn code(error: &Self::Error) -> Option<Code>;
@@ -39,9 +55,10 @@ pub trait Member {
 
 /// Polls. A member that has expired joins again, and one that has lost partitions goes on without its commit.
 pub async fn poll<M: Member>(member: &mut M, wait: Duration) -> Result<Vec<M::Record>, M::Error> {
-    let mut commits = !member.uncommitted().is_empty();
+    let mut commit = member.uncommitted().clone();
     loop {
-        let error = match member.send_poll(commits, wait).await {
+        let commits = !commit.is_empty();
+        let error = match member.send_poll(std::mem::take(&mut commit), wait).await {
             Ok(records) => return Ok(records),
             Err(error) => error,
         };
@@ -50,28 +67,54 @@ pub async fn poll<M: Member>(member: &mut M, wait: Duration) -> Result<Vec<M::Re
             member.forget();
             member.uncommitted().clear();
         }
-        commits = false;
     }
 }
 
-/// Runs the `work` on the last poll's records, and sends heartbeats meanwhile. The next poll commits the records only
-/// if the work has succeeded, and not if this future is dropped.
-pub async fn process<M: Member, E>(
+/// Polls, runs `work` on the records, and sends heartbeats meanwhile. The next poll commits the records only if the work
+/// has succeeded, and not if this future is dropped. Returns their number, or the error of `work`, unless the poll fails.
+pub async fn page<M, W, E>(
     member: &mut M,
-    work: impl Future<Output = Result<(), E>>,
-) -> Result<(), E> {
-    let (positions, mut work) = (std::mem::take(member.uncommitted()), std::pin::pin!(work));
-    loop {
+    wait: Duration,
+    work: impl FnOnce(Vec<M::Record>) -> W,
+) -> Result<Result<usize, E>, M::Error>
+where
+    M: Member,
+    W: Future<Output = Result<(), E>>,
+{
+    let records = poll(member, wait).await?;
+    let (count, positions) = (records.len(), std::mem::take(member.uncommitted()));
+    let mut work = std::pin::pin!(work(records));
+    let worked = loop {
         let heartbeat = async {
             tokio::time::sleep(member.session() / 3).await;
             // The next poll reports an expired session.
             let _ = member.send_heartbeat().await;
         };
         tokio::select! {
-            worked = &mut work => break worked?,
+            worked = &mut work => break worked,
             () = heartbeat => {}
         }
+    };
+    if worked.is_ok() {
+        *member.uncommitted() = positions;
     }
-    *member.uncommitted() = positions;
-    Ok(())
+    Ok(worked.map(|()| count))
+}
+
+/// Commits the last poll's records, and leaves the group. A static member keeps its partitions until its session ends.
+pub async fn leave<M: Member>(mut member: M) -> Result<(), M::Error> {
+    let Some(id) = member.id() else {
+        return Ok(());
+    };
+    let commit = std::mem::take(member.uncommitted());
+    let committed = match commit.is_empty() {
+        true => Ok(()),
+        false => member.send_commit(commit).await,
+    };
+    if member.is_static() {
+        return committed;
+    }
+    // Others need not wait for its partitions until its session ends, whatever became of the commit.
+    let left = member.send_leave(id).await;
+    committed.and(left)
 }

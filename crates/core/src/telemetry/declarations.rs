@@ -85,7 +85,7 @@ declare! {
         KAFKA_ERRORS: counter "pilgrimage_kafka_errors_total" [api, error];
         /// Compressed batches converted on `produce` or `fetch`.
         KAFKA_CONVERTED_BATCHES: counter "pilgrimage_kafka_converted_batches_total" [on], "Compressed batches" => "kafka_mapping.md#compression";
-        /// Kafka records with an invalid delay header, which queues deliver at once.
+        /// Kafka records that were refused because a delay header is no time.
         KAFKA_UNREADABLE_DELAYS: counter "pilgrimage_kafka_unreadable_delays_total";
         /// Bytes of Kafka requests.
         KAFKA_RECEIVED_BYTES: counter "pilgrimage_kafka_received_bytes_total";
@@ -139,6 +139,10 @@ declare! {
         DISK_FREE: gauge "pilgrimage_disk_free_bytes";
         /// Size of the storage disk.
         DISK_TOTAL: gauge "pilgrimage_disk_bytes";
+        /// Bytes on this node that unfinished work keeps from retention and compaction.
+        HELD_BYTES: gauge "pilgrimage_held_bytes", "unfinished work" => "queues.md#unfinished-work-is-kept";
+        /// The number of those bytes beyond which their topics refuse writes.
+        HELD_LIMIT: gauge "pilgrimage_held_limit_bytes";
         /// Flushes to disk.
         FSYNCS: counter "pilgrimage_fsync_total";
         /// Duration of a flush.

@@ -126,10 +126,10 @@ pub struct TransactionalId {
     rollback: Rollback,
     /// It has no producer id that may be used: it is new, or restored.
     is_vacant: bool,
-    /// For each topic of the open transaction, the sum of its partitions' last unclean epochs. From level 5.
+    /// For each topic of the open transaction, the sum of its partitions' last unclean epochs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     unclean_epochs: BTreeMap<TopicId, u64>,
-    /// The user who last started it or added to a transaction, and for whom it counts. From level 8.
+    /// The user who last started it or added to a transaction, and for whom it counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
 }

@@ -4,12 +4,11 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
+use ipnet::IpNet;
+
 /// A range of IP addresses, written as `10.0.0.0/8`, `fd00::/8` or a single address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AddressRange {
-    network: IpAddr,
-    prefix: u8,
-}
+pub struct AddressRange(IpNet);
 
 /// A text that is not an [`AddressRange`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -23,26 +22,21 @@ impl AddressRange {
         Self::ipv6([0, 0, 0, 0, 0, 0, 0, 1], 128),
     ];
 
-    #[doc(hidden)]
+    /// The IPv4 addresses whose first `prefix` bits are these.
     pub const fn ipv4([a, b, c, d]: [u8; 4], prefix: u8) -> Self {
         let network = IpAddr::V4(Ipv4Addr::new(a, b, c, d));
-        Self { network, prefix }
+        Self(IpNet::new_assert(network, prefix))
     }
 
-    #[doc(hidden)]
+    /// The IPv6 addresses whose first `prefix` bits are these.
     pub const fn ipv6([a, b, c, d, e, f, g, h]: [u16; 8], prefix: u8) -> Self {
         let network = IpAddr::V6(Ipv6Addr::new(a, b, c, d, e, f, g, h));
-        Self { network, prefix }
+        Self(IpNet::new_assert(network, prefix))
     }
 
     /// Whether the range has this address. An IPv4 range has no IPv6 address, and the reverse.
     pub fn contains(&self, address: IpAddr) -> bool {
-        let same_bits = match (self.network, address) {
-            (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
-            (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
-            _ => return false,
-        };
-        u32::from(self.prefix) <= same_bits
+        self.0.contains(&address)
     }
 }
 
@@ -51,20 +45,17 @@ impl FromStr for AddressRange {
 
     fn from_str(text: &str) -> Result<Self, InvalidAddressRange> {
         let invalid = || InvalidAddressRange(text.chars().take(64).collect());
-        let mut parts = text.trim().splitn(2, '/');
-        let network = parts.next().and_then(|part| part.parse::<IpAddr>().ok());
-        let network = network.ok_or_else(invalid)?;
-        let bits = if network.is_ipv4() { 32 } else { 128 };
-        let prefix = parts.next().map_or(Some(bits), |part| part.parse().ok());
-        let prefix = prefix.filter(|prefix| *prefix <= bits);
-        let prefix = prefix.ok_or_else(invalid)?;
-        Ok(Self { network, prefix })
+        let range = text.trim();
+        match range.parse::<IpAddr>() {
+            Ok(address) => Ok(Self(address.into())),
+            Err(_) => range.parse().map(Self).map_err(|_| invalid()),
+        }
     }
 }
 
 impl fmt::Display for AddressRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.network, self.prefix)
+        self.0.fmt(f)
     }
 }
 

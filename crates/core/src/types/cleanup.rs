@@ -6,6 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::settings::{invalid, within};
 use super::{InvalidSettings, TopicPatch};
 
 /// How a topic's old records are removed.
@@ -121,12 +122,9 @@ impl CleanupSettings {
     /// # Errors
     /// The first setting that is out of range.
     pub fn with(&self, patch: &CleanupPatch) -> Result<Self, InvalidSettings> {
-        let duration = |setting, new: Option<u64>, old| match new.unwrap_or(old) {
-            ms if i64::try_from(ms).is_ok() => Ok(ms),
-            ms => Err(invalid(
-                setting,
-                format!("must be between 0 and {}, not {ms}", i64::MAX),
-            )),
+        let duration = |setting, new: Option<u64>, old| {
+            let ms = new.unwrap_or(old);
+            within(setting, ms, 0, i64::MAX as u64).map(|()| ms)
         };
         Ok(Self {
             cleanup: patch.cleanup.unwrap_or(self.cleanup),
@@ -145,7 +143,6 @@ impl CleanupSettings {
 
     /// `patch` as it applies to a topic with these settings. A topic that is only compacted stores no retention
     /// limits, so no code can enforce one, and a later change of policy deletes nothing by itself.
-    #[doc(hidden)]
     pub fn restrict(&self, patch: &TopicPatch) -> Result<TopicPatch, InvalidSettings> {
         let mut patch = patch.clone();
         if self.cleanup == CleanupPolicy::Compact {
@@ -161,12 +158,5 @@ impl CleanupSettings {
             }
         }
         Ok(patch)
-    }
-}
-
-fn invalid(setting: &'static str, why: impl Into<String>) -> InvalidSettings {
-    InvalidSettings {
-        setting: setting.into(),
-        why: why.into(),
     }
 }

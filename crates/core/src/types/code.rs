@@ -188,7 +188,6 @@ pub enum GoesOn {
 impl Code {
     /// How a member goes on whose poll was answered so; none if its program has to know. `commits`: the
     /// poll had something to commit.
-    #[doc(hidden)]
     pub fn member_goes_on(self, commits: bool) -> Option<GoesOn> {
         match self {
             // Also after a first poll: it may have joined and been taken out while it waited.

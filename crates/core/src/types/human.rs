@@ -212,7 +212,6 @@ fn named_time(text: &str) -> Option<&str> {
 
 impl Timestamp {
     /// The time in RFC 3339 form.
-    #[doc(hidden)]
     pub fn rfc3339(self) -> String {
         jiff::Timestamp::from_millisecond(self.0)
             .unwrap_or_default()

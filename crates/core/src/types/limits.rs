@@ -89,6 +89,8 @@ pub const JSON_BODY_BYTES: usize = 32 * 1024 * 1024;
 pub const JSON_RECORDS: usize = 100_000;
 /// Greatest body of an administrative request (topics, console routes), in bytes.
 pub const ADMIN_BODY_BYTES: usize = 1024 * 1024;
+/// Greatest list of planned changes whose impact is checked, in bytes. It holds about 100,000 deletions.
+pub const PLAN_BODY_BYTES: usize = 8 * 1024 * 1024;
 /// Deepest nesting of a JSON value.
 pub const JSON_DEPTH: usize = 128;
 
@@ -145,7 +147,7 @@ pub const QUEUE_LOCK_MS_MAX: u32 = 12 * 3_600_000;
 pub const QUEUE_DELAY_MS_MAX: u64 = 7 * 24 * 3_600_000;
 /// Most deliveries of one message.
 pub const QUEUE_DELIVERIES_MAX: u32 = 1_000;
-/// The `max_deliveries` that stands for no limit. From cluster level 4.
+/// The `max_deliveries` that stands for no limit.
 pub const QUEUE_DELIVERIES_UNLIMITED: u32 = u32::MAX;
 /// Longest reason for which a message is rejected, in bytes; what is longer is cut.
 pub const QUEUE_REASON_BYTES: usize = 1_024;

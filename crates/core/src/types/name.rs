@@ -127,31 +127,26 @@ const SCHEDULE_GROUP: &str = "__schedule-7c1f9be04a52d863.";
 
 impl GroupName {
     /// The queue of the subscription with this name and id.
-    #[doc(hidden)]
     pub fn backing_queue(&self, id: u64) -> Result<Self, InvalidName> {
         format!("{BACKING_QUEUE}{id:016x}.{self}").parse()
     }
 
     /// The name of the push subscription whose queue this is. Clients cannot use such a name.
-    #[doc(hidden)]
     pub fn subscription(&self) -> Option<&str> {
         Some(self.0.strip_prefix(BACKING_QUEUE)?.split_once('.')?.1)
     }
 
     /// The group that holds the progress of the schedule with this name.
-    #[doc(hidden)]
     pub fn schedule_group(&self) -> Result<Self, InvalidName> {
         format!("{SCHEDULE_GROUP}{self}").parse()
     }
 
     /// The name of the schedule whose group this is.
-    #[doc(hidden)]
     pub fn schedule(&self) -> Option<&str> {
         self.0.strip_prefix(SCHEDULE_GROUP)
     }
 
     /// Whether this belongs to a subscription or a schedule, and is hidden from clients.
-    #[doc(hidden)]
     pub fn is_reserved(&self) -> bool {
         self.subscription().is_some() || self.schedule().is_some()
     }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::limits;
+use super::{CleanupPolicy, limits};
 
 /// Compression of stored record batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
@@ -215,6 +215,26 @@ pub struct TopicPatch {
     /// set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_replication: Option<bool>,
+    /// How old records are removed. `compact` also removes the retention limits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cleanup: Option<CleanupPolicy>,
+    /// Milliseconds for which compaction keeps a tombstone; one day by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tombstone_retention_ms: Option<u64>,
+    /// Age in milliseconds below which compaction removes no record; 0 by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_compaction_lag_ms: Option<u64>,
+    /// Whether the records are uploaded; true by default if the cluster has an object store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tiered: Option<bool>,
+    /// Age in milliseconds after which uploaded segments leave the disk; `null` = never, the default.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "nullable")]
+    #[schema(value_type = Option<u64>)]
+    pub local_retention_ms: Option<Option<u64>>,
+    /// Bytes of a partition on disk above which its oldest uploaded segments leave it; `null` = unbounded, the default.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "nullable")]
+    #[schema(value_type = Option<u64>)]
+    pub local_retention_bytes: Option<Option<u64>>,
 }
 
 /// Tells `null` (lift the bound) from absent (leave it).
@@ -242,6 +262,27 @@ pub struct InvalidSettings {
     pub setting: Cow<'static, str>,
     /// The rule it breaks.
     pub why: String,
+}
+
+pub(super) fn invalid(setting: &'static str, why: impl Into<String>) -> InvalidSettings {
+    InvalidSettings {
+        setting: setting.into(),
+        why: why.into(),
+    }
+}
+
+/// Refuses a value that is below `min` or above `max`.
+pub(super) fn within(
+    setting: &'static str,
+    value: u64,
+    min: u64,
+    max: u64,
+) -> Result<(), InvalidSettings> {
+    if (min..=max).contains(&value) {
+        return Ok(());
+    }
+    let why = format!("must be between {min} and {max}, not {value}");
+    Err(invalid(setting, why))
 }
 
 /// Copies that must be in sync unless somebody says otherwise: with three or more, a majority, so
@@ -323,15 +364,6 @@ impl TopicSettings {
     }
 
     fn check(&self) -> Result<(), InvalidSettings> {
-        let within = |setting: &'static str, value: u64, min: u64, max: u64| {
-            if (min..=max).contains(&value) {
-                return Ok(());
-            }
-            Err(InvalidSettings {
-                setting: setting.into(),
-                why: format!("must be between {min} and {max}, not {value}"),
-            })
-        };
         within(
             "partitions",
             self.partitions.into(),

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::settings::nullable;
+use super::settings::{invalid, nullable, within};
 use super::{CleanupSettings, InvalidSettings};
 
 /// The object storage settings of a topic.
@@ -44,7 +44,6 @@ impl TierPatch {
     }
 
     /// The first setting in it that means nothing without an object store.
-    #[doc(hidden)]
     pub fn needs_store(&self) -> Option<&'static str> {
         let enables = (self.tiered == Some(true)).then_some("tiered");
         enables.or(first_limit(
@@ -56,7 +55,6 @@ impl TierPatch {
 
 impl TierSettings {
     /// What a topic has unless it says otherwise. It takes effect once the cluster has a store.
-    #[doc(hidden)]
     pub const TIERED: Self = Self {
         tiered: true,
         local_retention_ms: None,
@@ -82,14 +80,9 @@ impl TierSettings {
         cleanup: &CleanupSettings,
     ) -> Result<Self, InvalidSettings> {
         let tiered = patch.tiered.unwrap_or(self.tiered);
-        let limit = |setting, new: Option<Option<u64>>, old: Option<u64>| match new
-            .unwrap_or(old.filter(|_| tiered))
-        {
-            Some(value) if i64::try_from(value).is_err() => Err(invalid(
-                setting,
-                format!("must be between 0 and {}, not {value}", i64::MAX),
-            )),
-            value => Ok(value),
+        let limit = |setting, new: Option<Option<u64>>, old: Option<u64>| {
+            let value = new.unwrap_or(old.filter(|_| tiered));
+            within(setting, value.unwrap_or(0), 0, i64::MAX as u64).map(|()| value)
         };
         let (ms, bytes) = (self.local_retention_ms, self.local_retention_bytes);
         let settings = Self {
@@ -115,13 +108,6 @@ impl TierSettings {
 fn first_limit(ms: Option<u64>, bytes: Option<u64>) -> Option<&'static str> {
     let ms = ms.map(|_| "local_retention_ms");
     ms.or(bytes.map(|_| "local_retention_bytes"))
-}
-
-fn invalid(setting: &'static str, why: impl Into<String>) -> InvalidSettings {
-    InvalidSettings {
-        setting: setting.into(),
-        why: why.into(),
-    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@
 //! 2.15). **An answer may show what earlier commands have changed: it is given out only when all
 //! changes returned so far are committed.** Otherwise a generation could be seen twice.
 //!
-//! [`Group`] and [`Subscription`] are released types, so what only our other crates do with them is in functions.
 //!
 //! Members speak plain HTTP: requests are lost, repeated and reordered, and a member holds no more
 //! than its last answer. So each [`Poll`] says which generation that answer had, and whatever it

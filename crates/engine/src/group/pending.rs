@@ -22,7 +22,7 @@ pub struct Pending {
     pub offsets: CommitDetails,
 }
 
-/// A durable change of the pending offsets. From cluster level 4.
+/// A durable change of the pending offsets.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PendingChange {
@@ -84,7 +84,7 @@ impl Pending {
     }
 }
 
-/// The kinds of state that a coordinator holds are released, so a transactional id is stored as a group.
+/// The kinds of state in a coordinator's log are fixed, so a transactional id is stored as a group.
 pub fn of_transactional_id(state: TransactionalId) -> Group {
     Group {
         transactional_id: Some(Box::new(state)),

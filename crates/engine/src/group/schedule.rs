@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Group;
 
-/// How far a schedule is. It needs cluster level 3.
+/// How far a schedule is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleProgress {
     /// Every due time up to this one is written or skipped. It moves back only if it is far in the future (U1).
@@ -32,7 +32,7 @@ pub struct ScheduleFailure {
     pub detail: String,
 }
 
-/// The kinds of state that a coordinator holds are released, so a schedule is stored as a group.
+/// The kinds of state in a coordinator's log are fixed, so a schedule is stored as a group.
 pub fn of_schedule(progress: ScheduleProgress) -> Group {
     Group {
         schedule: Some(Box::new(progress)),

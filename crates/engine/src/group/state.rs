@@ -73,10 +73,10 @@ pub struct Group {
     /// Set only in the hidden group of a schedule.
     #[serde(rename = "s", default, skip_serializing_if = "Option::is_none")]
     pub(super) schedule: Option<Box<ScheduleProgress>>,
-    /// The offsets of open Kafka transactions, in the order in which they were sent. From cluster level 4.
+    /// The offsets of open Kafka transactions, in the order in which they were sent.
     #[serde(rename = "p", default, skip_serializing_if = "Vec::is_empty")]
     pub(super) pending: Vec<Pending>,
-    /// Set only in the group that stores a transactional id. From cluster level 4.
+    /// Set only in the group that stores a transactional id.
     #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
     pub(super) transactional_id: Option<Box<TransactionalId>>,
     /// When the session of each member ends.
@@ -189,13 +189,13 @@ pub(super) struct Finished {
     /// What Kafka clients committed with these offsets.
     #[serde(rename = "m", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) metadata: BTreeMap<Partition, String>,
-    /// The leader epochs that they committed. From cluster level 4.
+    /// The leader epochs that they committed.
     #[serde(rename = "e", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) epochs: BTreeMap<Partition, i32>,
-    /// The offsets below -1 that they committed, in partitions that are not in `offsets`. From cluster level 4.
+    /// The offsets below -1 that they committed, in partitions that are not in `offsets`.
     #[serde(rename = "n", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) negative: BTreeMap<Partition, i64>,
-    /// In the group of a queue's redrives, the letters that were handled one by one. From cluster level 3.
+    /// In the group of a queue's redrives, the letters that were handled one by one.
     #[serde(rename = "r", default, skip_serializing_if = "Removed::is_empty")]
     pub(super) removed: Removed,
     /// Since when nobody reads it.

@@ -30,7 +30,7 @@ impl Queue {
     }
 
     /// Takes leases back as if they had not been given, so that they use no attempt. The next leases then have the same
-    /// tokens, so the consumer must forget these. From cluster level 8.
+    /// tokens, so the consumer must forget these.
     pub fn undo_leases(&mut self, tokens: &[Token]) -> Vec<Change> {
         let mut offsets = BTreeMap::<Slot, Ranges>::new();
         for token in tokens {

@@ -17,6 +17,7 @@
 
 mod bounds;
 mod bytes;
+mod config;
 mod delivery;
 mod endings;
 mod fair;
@@ -26,7 +27,6 @@ mod jobs;
 mod keys;
 mod moment;
 mod parked;
-pub mod released;
 mod reports;
 mod settings;
 mod state;
@@ -35,6 +35,7 @@ mod tests;
 mod token;
 
 pub use crate::ranges::Ranges;
+pub use config::QueueConfig;
 pub use delivery::acknowledge::{Action, DeadLetter, LockLost};
 pub use delivery::acquire::Lease;
 pub use delivery::read::{Candidate, CandidateKind, Found, Key, Read, ReadKind, Reservation};
@@ -48,8 +49,8 @@ pub use endings::uncopied::{Extent, Uncopied, UncopiedLetters};
 pub use fair::{Deliveries, Fairness, KeyBacklog, KeyLimit, KeyRate};
 pub use filters::stretches::{Demand, Restart, Stretch, pass_excluded};
 pub use jobs::{
-    FoundJobs, JobStatus, JobTimes, Lapse, Loss, Note, Phase, RetriedAs, Snooze, TokenCheck,
-    shorten_stack,
+    FoundJobs, JobStatus, JobTimes, Lapse, Loss, Note, Phase, Rejection, RetriedAs, Snooze,
+    TokenCheck, shorten_stack,
 };
 pub use keys::salt::key_hint;
 pub use parked::{Claim, KeyHistory, ParkingBudget};

@@ -28,7 +28,7 @@ pub struct Settings {
     pub dead_letter: Option<TopicName>,
     /// Most messages of one partition that consumers have at once.
     pub max_in_flight: u32,
-    /// Whether retention leaves messages alone that are not finished.
+    /// Whether retention and compaction keep unfinished messages and pending dead letters.
     #[serde(default = "yes")]
     pub keep_unfinished: bool,
 }

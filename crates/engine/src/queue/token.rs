@@ -54,7 +54,6 @@ impl Token {
     }
 
     /// It grows when a reset or a replay makes the message unseen again.
-    #[doc(hidden)]
     pub fn generation(&self) -> u64 {
         self.generation
     }

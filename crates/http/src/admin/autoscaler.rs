@@ -1,10 +1,12 @@
 //! The autoscaler: its policy, status and history, and how far it may grow a topic.
 
 use crate::AdmittedApp;
+use crate::auth::caller::Caller;
+use crate::dry_run::{PreviewParams, Step};
 use crate::error::ApiError;
-use crate::extract::{Json, Topic};
+use crate::extract::{Json, Params, Topic};
 use pilgrimage_api::v1::{
-    Autoscaler, AutoscalerHistory, AutoscalerPolicy, TopicAutoscaling, TopicAutoscalingFields,
+    Autoscaler, AutoscalerHistory, AutoscalerPolicy, DryRunAction, TopicAutoscaling,
 };
 
 /// The autoscaler's policy, the measured load and the latest decisions.
@@ -42,22 +44,25 @@ pub(crate) async fn get_topic_autoscaling(
     Topic(topic): Topic,
 ) -> Result<axum::Json<TopicAutoscaling>, ApiError> {
     let max_partitions = app.autoscaling.max_partitions(&topic).await?;
-    Ok(axum::Json(TopicAutoscaling::from(TopicAutoscalingFields {
-        max_partitions,
-    })))
+    Ok(axum::Json(TopicAutoscaling { max_partitions }))
 }
 
 /// Lets the autoscaler add partitions to a topic, up to a maximum. Adding partitions changes the partition of most keys.
 #[utoipa::path(put, path = "/v1/topics/{topic}/autoscaling", tag = "Topics", request_body = TopicAutoscaling,
-    params(("topic" = String, Path, description = "Name of the topic")),
+    params(("topic" = String, Path, description = "Name of the topic"), PreviewParams),
     responses(
         (status = 200, body = TopicAutoscaling),
     ))]
 pub(crate) async fn put_topic_autoscaling(
     app: AdmittedApp,
+    caller: Caller,
+    Params(params): Params<PreviewParams>,
     Topic(topic): Topic,
     Json(wanted): Json<TopicAutoscaling>,
 ) -> Result<axum::Json<TopicAutoscaling>, ApiError> {
+    let body = serde_json::json!({"autoscaling": wanted}).to_string();
+    let step = Step::new(DryRunAction::Put, "topic", topic.as_str()).with(body.as_bytes());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let max_partitions = wanted.max_partitions;
     let stored = app.autoscaling.set_max_partitions(&topic, max_partitions);
     stored.await?;

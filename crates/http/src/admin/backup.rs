@@ -12,7 +12,7 @@ use futures_util::{Stream, StreamExt, stream};
 use crate::AdmittedApp;
 use crate::error::ApiError;
 use crate::schemas::Binary;
-use pilgrimage_api::v1::{HEADER_ESTIMATED_BYTES, Problem, TAR, archive};
+use pilgrimage_api::v1::{HEADER_ESTIMATED_BYTES, TAR, archive};
 use pilgrimage_core::types::{Code, Outcome};
 
 /// The route's path.
@@ -28,7 +28,6 @@ const ABORT_DELAY: Duration = Duration::from_secs(1);
     (status = 200, body = Binary, content_type = "application/x-tar", headers(
         ("Pilgrimage-Estimated-Bytes" = u64, description = "An estimate of the total size of the files"),
     )),
-    (status = 409, description = "The cluster's upgrade is not finalized", body = Problem, content_type = "application/problem+json"),
 ))]
 pub(crate) async fn get_backup(app: AdmittedApp) -> Result<impl IntoResponse, ApiError> {
     let backup = app.object_storage.backup().await?;
@@ -119,7 +118,7 @@ mod tests {
             paths.collect::<Vec<_>>(),
             ["owner/1", "ERROR.json", "INCOMPLETE"]
         );
-        let problem: Problem = serde_json::from_slice(&parts[4]).unwrap();
+        let problem: pilgrimage_api::v1::Problem = serde_json::from_slice(&parts[4]).unwrap();
         assert_eq!(
             (problem.code, problem.detail.as_str(), parts.len()),
             (Code::NodeUnreachable, "the store is down", 7)

@@ -3,18 +3,19 @@
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use utoipa::IntoParams;
 
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
+use crate::dry_run::{PreviewParams, Step};
 use crate::error::ApiError;
 use crate::extract::{OptionalJson, Params, PathPartition, Topic, page_limit, path_param};
 use pilgrimage_api::v1::{
-    Cluster, ClusterNode, ClusterNodeDetails, ClusterNodeDetailsFields, ClusterReport,
-    ClusterReportFields, CopyInfo, Copying, DamagedRange, Elect, FindingDetails, HeldPartition,
-    HeldPartitionList, MetadataReport, NodeList, NodeLoad, NodeReport, PartitionCounts, Problem,
-    Reassign, Recover, Recovered, RecoveredPartition, Replace, ReplicaMove,
+    Cluster, ClusterNode, CopyInfo, Copying, DamagedRange, DryRunAction, Elect, Finding,
+    HeldPartition, HeldPartitionList, MetadataReport, NodeList, NodeLoad, NodeReport,
+    PartitionCounts, Problem, Reassign, Recover, Recovered, RecoveredPartition, Replace,
+    ReplicaMove,
 };
 use pilgrimage_broker::{
     self as broker, Asked, ClusterError, ClusterStatus, DamageState, Features, KafkaBrokers,
@@ -39,21 +40,15 @@ impl<S: Sync> FromRequestParts<S> for PathNode {
 
 /// Describes the cluster, its nodes and its health.
 #[utoipa::path(get, path = "/v1/cluster", tag = "Cluster", responses((status = 200, body = Cluster)))]
-pub(crate) async fn get_cluster(app: AdmittedApp) -> axum::Json<ClusterReport> {
-    axum::Json(wire(&app.features, app.admin.cluster_report().await))
-}
-
-/// A [`NodeList`] with all fields of its nodes.
-#[derive(Serialize)]
-pub(crate) struct NodeDetailsList {
-    nodes: Vec<ClusterNodeDetails>,
+pub(crate) async fn get_cluster(app: AdmittedApp) -> axum::Json<Cluster> {
+    axum::Json(wire(&app.features, app.admin.cluster().await))
 }
 
 /// Lists the nodes, including offline ones.
 #[utoipa::path(get, path = "/v1/nodes", tag = "Cluster", responses((status = 200, body = NodeList)))]
-pub(crate) async fn list_nodes(app: AdmittedApp) -> axum::Json<NodeDetailsList> {
-    let nodes = wire(&app.features, app.admin.cluster_report().await).nodes;
-    axum::Json(NodeDetailsList { nodes })
+pub(crate) async fn list_nodes(app: AdmittedApp) -> axum::Json<NodeList> {
+    let nodes = wire(&app.features, app.admin.cluster().await).nodes;
+    axum::Json(NodeList { nodes })
 }
 
 /// Describes a node, its load and its role in the cluster.
@@ -65,10 +60,10 @@ pub(crate) async fn list_nodes(app: AdmittedApp) -> axum::Json<NodeDetailsList> 
 pub(crate) async fn describe_node(
     app: AdmittedApp,
     PathNode(name): PathNode,
-) -> Result<axum::Json<ClusterNodeDetails>, ApiError> {
+) -> Result<axum::Json<ClusterNode>, ApiError> {
     let id = app.admin.node_named(&name)?;
-    let nodes = wire(&app.features, app.admin.cluster_report().await).nodes;
-    let node = nodes.into_iter().find(|it| it.node.number == id.0);
+    let nodes = wire(&app.features, app.admin.cluster().await).nodes;
+    let node = nodes.into_iter().find(|it| it.number == id.0);
     // It was removed in between.
     let node = node.ok_or(ClusterError::NodeNotFound(name))?;
     Ok(axum::Json(node))
@@ -172,10 +167,7 @@ pub(crate) fn copy(
     }
 }
 
-fn wire(
-    features: &Features,
-    (status, findings): (ClusterStatus, Vec<FindingDetails>),
-) -> ClusterReport {
+fn wire(features: &Features, status: ClusterStatus) -> Cluster {
     let name = |node: NodeId| features.admin.name_of(node);
     let controller = status.controller;
     let moves = status.moves.iter().map(|moving| ReplicaMove {
@@ -200,17 +192,11 @@ fn wire(
             .collect(),
     });
     let kafka = KafkaBrokers::of(&features.admin);
-    let nodes = status.nodes.into_iter().map(|node| {
-        ClusterNodeDetails::from(ClusterNodeDetailsFields {
-            kafka_address: kafka.address(node.entry.id).map(ToString::to_string),
-            kafka_listeners: kafka
-                .named(node.entry.id)
-                .map(|(name, at)| (name.to_owned(), at.to_string()))
-                .collect(),
-            node: wire_node(features, node, controller),
-        })
-    });
-    ClusterReport::from(ClusterReportFields {
+    let nodes = status
+        .nodes
+        .into_iter()
+        .map(|node| wire_node(features, &kafka, node, controller));
+    Cluster {
         cluster_id: status.cluster_id.to_string(),
         node: name(status.node),
         controller: controller.map(name),
@@ -224,12 +210,27 @@ fn wire(
             under_replicated: status.partitions.under_replicated,
             under_min_in_sync: status.partitions.under_min_in_sync,
         },
-        findings,
-    })
+        findings: status.findings.into_iter().map(wire_finding).collect(),
+    }
+}
+
+fn wire_finding(finding: broker::Finding) -> Finding {
+    let (consumer_kind, consumer) = finding.consumer.unzip();
+    Finding {
+        severity: finding.severity.as_str().into(),
+        text: finding.text,
+        hint: finding.hint,
+        node: finding.node,
+        topic: finding.topic.map(|topic| topic.to_string()),
+        kind: finding.kind,
+        consumer_kind,
+        consumer,
+    }
 }
 
 fn wire_node(
     features: &Features,
+    kafka: &KafkaBrokers,
     node: NodeDescription,
     controller: Option<NodeId>,
 ) -> ClusterNode {
@@ -275,6 +276,11 @@ fn wire_node(
             .collect(),
     });
     ClusterNode {
+        kafka_address: kafka.address(entry.id).map(ToString::to_string),
+        kafka_listeners: kafka
+            .named(entry.id)
+            .map(|(name, at)| (name.to_owned(), at.to_string()))
+            .collect(),
         id: node.name,
         name: entry.name.to_string(),
         number: entry.id.0,
@@ -338,14 +344,18 @@ fn damaged(features: &Features, range: broker::DamagedRange) -> DamagedRange {
 
 /// Drains a node: its leaderships move at once, and its replicas as their replacements catch up.
 #[utoipa::path(post, path = "/v1/nodes/{node}/drain", tag = "Cluster",
-    params(("node" = String, Path, description = "Id of the node")),
+    params(("node" = String, Path, description = "Id of the node"), PreviewParams),
     responses(
         (status = 204, description = "The node is draining"),
     ))]
 pub(crate) async fn drain_node(
     app: AdmittedApp,
+    caller: Caller,
+    Params(params): Params<PreviewParams>,
     PathNode(node): PathNode,
 ) -> Result<StatusCode, ApiError> {
+    let step = Step::new(DryRunAction::Drain, "node", node.as_str());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     app.admin.drain_node(&node, true).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -367,7 +377,7 @@ pub(crate) async fn undrain_node(
 /// Replaces a dead node: moves its replicas to another node, and removes it once it is empty and stopped.
 /// Undraining the node cancels this.
 #[utoipa::path(put, path = "/v1/nodes/{node}/replacement", tag = "Cluster",
-    params(("node" = String, Path, description = "Id of the node to replace")),
+    params(("node" = String, Path, description = "Id of the node to replace"), PreviewParams),
     request_body(content = Replace, description = "The node that gets its replicas; optional"),
     responses(
         (status = 202, description = "The replacement has started: see /v1/cluster"),
@@ -375,9 +385,13 @@ pub(crate) async fn undrain_node(
     ))]
 pub(crate) async fn replace_node(
     app: AdmittedApp,
+    caller: Caller,
+    Params(params): Params<PreviewParams>,
     PathNode(node): PathNode,
     OptionalJson(replace): OptionalJson<Replace>,
 ) -> Result<StatusCode, ApiError> {
+    let step = Step::new(DryRunAction::Replace, "node", node.as_str());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let by = replace.by.map(BrokerId::try_from).transpose()?;
     app.admin.replace_node(&node, by.as_ref()).await?;
     Ok(StatusCode::ACCEPTED)
@@ -469,7 +483,7 @@ pub(crate) async fn elect(
 /// The most complete replica, or an empty one, becomes the leader in an epoch that is listed in
 /// `unclean_epochs`. Readers get `log_truncated`; groups and queues are reset to the log end.
 #[utoipa::path(post, path = "/v1/topics/{topic}/recover", tag = "Cluster",
-    params(("topic" = String, Path, description = "Name of the topic")),
+    params(("topic" = String, Path, description = "Name of the topic"), PreviewParams),
     request_body = Recover,
     responses(
         (status = 200, body = Recovered),
@@ -477,6 +491,8 @@ pub(crate) async fn elect(
     ))]
 pub(crate) async fn recover_topic(
     app: AdmittedApp,
+    caller: Caller,
+    Params(params): Params<PreviewParams>,
     Topic(topic): Topic,
     OptionalJson(wanted): OptionalJson<Option<Recover>>,
 ) -> Result<axum::Json<Recovered>, ApiError> {
@@ -485,6 +501,8 @@ pub(crate) async fn recover_topic(
             r#"recovery loses records permanently; to confirm, send {"accept_data_loss": true}"#,
         ));
     }
+    let step = Step::new(DryRunAction::Recover, "topic", topic.as_str());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let recovered = app.admin.recover_topic(&topic).await?.into_iter();
     let partitions = recovered.map(|recovered| RecoveredPartition {
         partition: recovered.partition.0,

@@ -13,9 +13,7 @@ use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::error::ApiError;
 use crate::extract::{Group, Params};
-use pilgrimage_api::v1::{
-    GroupLag, GroupLagFields, Problem, QueueBacklog, QueueBacklogFields, QueueReport,
-};
+use pilgrimage_api::v1::{GroupLag, Problem, QueueBacklog, QueueReport};
 use pilgrimage_broker::{Features, GroupError, PartitionOffset, QueuePartition, TopicError};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{Code, GroupName, TopicName};
@@ -53,7 +51,7 @@ pub(crate) async fn get_lag(
         topics.insert(topic);
     }
     let lag = lag(&app.features, &caller, &group, topics).await?;
-    Ok(Json(GroupLag::from(GroupLagFields { lag })))
+    Ok(Json(GroupLag { lag }))
 }
 
 /// The group's partitions in `topics`, or else in all, which the caller must be allowed to describe.
@@ -111,19 +109,19 @@ pub(crate) async fn get_backlog(
     app: AdmittedApp,
     Group(queue): Group,
 ) -> Result<Json<QueueBacklog>, ApiError> {
-    let (mut backlog, mut runnable) = (0, Some(0));
+    let (mut backlog, mut runnable) = (0, 0);
     if let Some(partitions) = if_found(partitions_of(&app, &queue).await)? {
         require_leaders(&partitions)?;
         for at in &partitions {
             backlog += at.unseen() + at.standing.counts.waiting + at.standing.counts.in_flight;
         }
-        runnable = None;
-        if app.queues.knows_demand(&queue) {
-            let due = if_found(app.queues.demand(&queue, &partitions).await)?;
-            runnable = Some(due.map_or(0, |(due, _)| due.demand.runnable().min(backlog)));
-        }
+        let due = if_found(app.queues.demand(&queue, &partitions).await)?;
+        runnable = due.map_or(0, |(due, _)| due.demand.runnable().min(backlog));
     }
-    Ok(Json(QueueBacklogFields { backlog, runnable }.into()))
+    Ok(Json(QueueBacklog {
+        backlog,
+        runnable: Some(runnable),
+    }))
 }
 
 /// Says what holds a queue back, how many workers it has, and how long its oldest message has been due.
@@ -131,7 +129,7 @@ pub(crate) async fn get_backlog(
     params(("group" = String, Path, description = "Name of the queue")),
     responses(
         (status = 200, body = QueueReport),
-        (status = 409, description = "The name is that of a consumer group, or the cluster level is below 9", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The name is that of a consumer group", body = Problem, content_type = "application/problem+json"),
         (status = 503, description = "A partition's leader does not respond", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn get_queue_report(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{Request, StatusCode};
+use axum::http::{HeaderMap, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::de::DeserializeOwned;
 
@@ -17,9 +17,13 @@ use crate::produce::headers::CommonHeaders;
 use crate::produce::idempotency::once;
 use crate::warnings::{AT_MOST_ONCE, Warning};
 use pilgrimage_api::v1::{
-    BrokerRef, ConsumeMessage, DEFAULT_GROUP, DEFAULT_TOPIC, SendMessage, StartBroker,
+    BrokerRef, ConsumeMessage, DEFAULT_GROUP, DEFAULT_TOPIC, HEADER_RECEIPT, RECEIPT_WANTED,
+    SendMessage, StartBroker,
 };
-use pilgrimage_broker::{BrokerError, Features, ObjectStorage, Produce, StartOptions};
+use pilgrimage_broker::positions::{Consumption, Delivery, Receipt};
+use pilgrimage_broker::{
+    BrokerError, ConsumeError, Features, ObjectStorage, Produce, StartOptions,
+};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::Record;
 use pilgrimage_core::types::{BrokerId, Code, TopicName, limits};
@@ -79,6 +83,12 @@ fn released_text(code: Code) -> &'static str {
 impl From<BrokerError> for Failed {
     fn from(error: BrokerError) -> Self {
         Self::because(crate::error::chain(&error))
+    }
+}
+
+impl From<ConsumeError> for Failed {
+    fn from(error: ConsumeError) -> Self {
+        Self::coded(error.code(), error)
     }
 }
 
@@ -206,18 +216,43 @@ pub(crate) async fn send(
     Ok(axum::Json("Message sent"))
 }
 
-/// Returns the next message.
+/// What a request to `/consume` asks for.
+enum Asked {
+    Next(Delivery),
+    Confirmation(Receipt),
+}
+
+impl Asked {
+    /// A header says it, because a node that does not know receipts must ignore the wish for one.
+    fn of(headers: &HeaderMap) -> Result<Self, Failed> {
+        let value = headers.get(HEADER_RECEIPT);
+        match value.map(|it| it.to_str().unwrap_or_default()) {
+            None => Ok(Self::Next(Delivery::AtMostOnce)),
+            Some(RECEIPT_WANTED) => Ok(Self::Next(Delivery::UntilConfirmed)),
+            Some(text) => Receipt::parse(text).map(Self::Confirmation).ok_or_else(|| {
+                Failed::because(
+                    "Pilgrimage-Receipt must be `wanted`, or the receipt of an earlier response",
+                )
+            }),
+        }
+    }
+}
+
+/// Returns the next message, or confirms one.
 ///
-/// Delivery is at most once: the position is stored before the message is returned.
-#[utoipa::path(post, path = "/consume", tag = "Console routes", request_body = ConsumeMessage, responses(
-    (status = 200, description = "The message, or \"No messages available\"", body = String),
+/// Without `Pilgrimage-Receipt`, delivery is at most once: the position is stored before the message is returned.
+#[utoipa::path(post, path = "/consume", tag = "Console routes", request_body = ConsumeMessage, params(
+    ("Pilgrimage-Receipt" = Option<String>, Header, description = "With `wanted`, the position stays, and the response has a receipt in this header. With that receipt, the position moves past its message, and no message is returned"),
+), responses(
+    (status = 200, description = "The message, \"No messages available\" or \"Message confirmed\"", body = String),
     (status = 400, description = "\"No broker is running with the given ID\", or the reason", body = String),
 ))]
 pub(crate) async fn consume(
     app: AdmittedApp,
     caller: Caller,
     request: Request<Body>,
-) -> Result<(Warning, axum::Json<String>), Failed> {
+) -> Result<Response, Failed> {
+    let asked = Asked::of(request.headers())?;
     let wanted: ConsumeMessage = body(&app, request).await?;
     let (id, features) = find(&app, &wanted.id)?;
     let topic = topic_of(wanted.topic.as_deref())?;
@@ -236,21 +271,32 @@ pub(crate) async fn consume(
             .await
             .map_err(Failed::Problem)?;
     }
+    let consumption = Consumption {
+        broker: &id,
+        topic: &topic,
+        group,
+    };
+    let delivery = match asked {
+        Asked::Next(delivery) => delivery,
+        Asked::Confirmation(receipt) => {
+            features.reader.confirm(&consumption, receipt).await?;
+            return Ok(axum::Json("Message confirmed").into_response());
+        }
+    };
     let wait = Duration::from_millis(wanted.timeout_ms.unwrap_or(0).min(limits::READ_WAIT_MS_MAX));
     let consumed = tokio::select! {
-        consumed = features.reader.consume_as(&id, &topic, group, wait) => consumed,
-        () = app.shared.stop.cancelled() => return Ok((Warning::default(), axum::Json(NO_MESSAGES.to_owned()))),
+        consumed = features.reader.consume(&consumption, delivery, wait) => consumed?,
+        () = app.shared.stop.cancelled() => None,
     };
-    let message = consumed.map_err(|error| Failed::coded(error.code(), error))?;
-    let warning = Warning::when(message.is_some(), AT_MOST_ONCE);
-    let text = message.map_or_else(
-        || NO_MESSAGES.to_owned(),
-        |(_, stored)| {
-            let value = stored.record.value.unwrap_or_default();
-            String::from_utf8_lossy(&value).into_owned()
-        },
-    );
-    Ok((warning, axum::Json(text)))
+    let Some((receipt, stored)) = consumed else {
+        return Ok(axum::Json(NO_MESSAGES).into_response());
+    };
+    let value = stored.record.value.unwrap_or_default();
+    let text = axum::Json(String::from_utf8_lossy(&value).into_owned());
+    Ok(match delivery {
+        Delivery::AtMostOnce => (Warning::when(true, AT_MOST_ONCE), text).into_response(),
+        Delivery::UntilConfirmed => ([(HEADER_RECEIPT, receipt.to_string())], text).into_response(),
+    })
 }
 
 const NO_MESSAGES: &str = "No messages available";

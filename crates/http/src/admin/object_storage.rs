@@ -5,16 +5,13 @@ use axum::Json;
 use crate::AdmittedApp;
 use crate::error::ApiError;
 use crate::extract::Topic;
-use pilgrimage_api::v1::{
-    ObjectStore, ObjectStoreFields, ObjectStoreStateFields, Offloaded, OffloadedFields,
-    OffloadedPartitionFields, Problem,
-};
+use pilgrimage_api::v1::{ObjectStore, ObjectStoreState, Offloaded, OffloadedPartition, Problem};
 
 /// The state of the object store, and the time of its latest restore point.
-#[utoipa::path(get, path = "/v1/object-store", tag = "Object storage", responses((status = 200, body = crate::schemas::ObjectStore)))]
+#[utoipa::path(get, path = "/v1/object-store", tag = "Object storage", responses((status = 200, body = ObjectStore)))]
 pub(crate) async fn get_object_store(app: AdmittedApp) -> Json<ObjectStore> {
     let storage = &app.object_storage;
-    let state = storage.status().await.map(|status| ObjectStoreStateFields {
+    let state = storage.status().await.map(|status| ObjectStoreState {
         url: status.url,
         in_use: status.in_use,
         taken_over: status.taken_over,
@@ -27,10 +24,10 @@ pub(crate) async fn get_object_store(app: AdmittedApp) -> Json<ObjectStore> {
         error: status.error,
         corrupt_objects: status.corrupt_objects,
     });
-    Json(ObjectStore::from(ObjectStoreFields {
+    Json(ObjectStore {
         enabled: state.is_some(),
-        state: state.map(Into::into),
-    }))
+        state,
+    })
 }
 
 /// Seals a topic's active segments, uploads them, and applies its local retention.
@@ -49,14 +46,14 @@ pub(crate) async fn offload_topic(
     Topic(name): Topic,
 ) -> Result<Json<Offloaded>, ApiError> {
     let stored = app.object_storage.offload(&name).await?;
-    let partitions = stored.partitions.iter().map(|it| OffloadedPartitionFields {
+    let partitions = stored.partitions.iter().map(|it| OffloadedPartition {
         partition: it.partition.0,
         remote_bytes: it.remote_bytes,
         uploaded_to: it.uploaded_to.0,
         local_start: it.local_start.0,
     });
-    Ok(Json(Offloaded::from(OffloadedFields {
+    Ok(Json(Offloaded {
         remote_bytes: stored.remote_bytes,
-        partitions: partitions.map(Into::into).collect(),
-    })))
+        partitions: partitions.collect(),
+    }))
 }

@@ -9,9 +9,7 @@ use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::error::ApiError;
 use crate::extract::Group;
-use pilgrimage_api::v1::{
-    ClusterHistory, GroupHistory, QueueHistory, TopicHealthList, TopicHealthListFields,
-};
+use pilgrimage_api::v1::{ClusterHistory, GroupHistory, QueueHistory, TopicHealthList};
 use pilgrimage_core::auth::Resource;
 
 /// The load of every node over the last hour, one point every 10 seconds.
@@ -49,5 +47,5 @@ pub(crate) async fn list_topic_health(app: AdmittedApp, caller: Caller) -> Json<
     let unhealthy = app.topics.unhealthy_topics().into_iter();
     let visible = unhealthy.filter(|(name, _)| caller.sees(Resource::Topic(name.clone())));
     let topics = visible.map(|(_, health)| health).collect();
-    Json(TopicHealthList::from(TopicHealthListFields { topics }))
+    Json(TopicHealthList { topics })
 }

@@ -1,66 +1,57 @@
 //! Topics: create, alter, describe and delete; describe and trim their partitions.
 
 use axum::http::StatusCode;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::cluster::copy;
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::settings::Settings;
+use crate::dry_run::Step;
 use crate::error::ApiError;
 use crate::extract::{DeleteParams, Params, PathPartition, Topic, page_limit};
 use crate::warnings::Warning;
 use pilgrimage_api::v1::{
-    self, CleanupSettings, PartitionDetailsFields, PartitionDetailsList,
-    PartitionDetailsListFields, PartitionInfo, PartitionList, PartitionTiersFields, Problem,
-    TierSettings, TopicDetails, TopicDetailsFields, TopicList, TopicPatch, TopicSummary, Trimmed,
+    self, DryRunAction, PartitionInfo, PartitionList, Problem, TopicList, TopicPatch, TopicSummary,
+    Trimmed,
 };
 use pilgrimage_broker::PartitionState;
-use pilgrimage_broker::{Features, PartitionStatus, TopicDescription};
+use pilgrimage_broker::{Features, PartitionStatus, PartitionStorage, TopicDescription};
 use pilgrimage_core::auth::Resource;
-use pilgrimage_core::types::{Code, NodeId, Offset, Outcome, TopicConfigPatch, TopicName};
+use pilgrimage_core::types::{Code, NodeId, Offset, Outcome, TopicName};
 
-fn wire(topic: TopicDescription) -> v1::Topic {
-    v1::Topic::new(
-        topic.name,
-        topic.id.to_string(),
-        topic.created_at.rfc3339(),
-        &topic.settings,
-    )
-}
-
-fn details(features: &Features, topic: TopicDescription) -> axum::Json<TopicDetails> {
+fn wire(features: &Features, topic: TopicDescription) -> v1::Topic {
     let config = features.topics.topic_config(&topic);
-    axum::Json(TopicDetails::from(TopicDetailsFields {
-        cleanup: config.cleanup,
-        tier: config.tier,
+    let (settings, cleanup, tier) = (&topic.settings, config.cleanup, config.tier);
+    v1::Topic {
+        name: topic.name,
+        id: topic.id.to_string(),
+        created_at: topic.created_at.rfc3339(),
+        partitions: settings.partitions,
+        replication_factor: settings.replication_factor,
+        min_insync_replicas: settings.min_insync_replicas,
+        retention_ms: settings.retention_ms,
+        retention_bytes: settings.retention_bytes,
+        segment_bytes: settings.segment_bytes,
+        segment_ms: settings.segment_ms,
+        compression: settings.compression,
+        timestamp_type: settings.timestamp_type,
+        max_record_bytes: settings.max_record_bytes,
+        durability: settings.durability,
+        unclean_election: settings.unclean_election,
+        auto_replication: settings.auto_replication,
+        cleanup: cleanup.cleanup,
+        tombstone_retention_ms: cleanup.tombstone_retention_ms,
+        min_compaction_lag_ms: cleanup.min_compaction_lag_ms,
+        tiered: tier.tiered,
+        local_retention_ms: tier.local_retention_ms,
+        local_retention_bytes: tier.local_retention_bytes,
         // Programs compare descriptions, which did not change with writes before there were tiers.
-        local_bytes: config.tier.tiered.then_some(topic.bytes),
+        local_bytes: tier.tiered.then_some(topic.bytes),
         remote_bytes: features.object_storage.usage(topic.id).remote_bytes,
-        topic: wire(topic),
         compaction: None,
-    }))
-}
-
-/// A [`TopicList`] with the later fields, which the released type cannot hold.
-#[derive(Serialize)]
-pub(crate) struct Page {
-    topics: Vec<Listed>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    next_page_token: Option<String>,
-}
-
-#[derive(Serialize)]
-struct Listed {
-    #[serde(flatten)]
-    summary: TopicSummary,
-    #[serde(flatten)]
-    cleanup: CleanupSettings,
-    #[serde(flatten)]
-    tier: TierSettings,
-    local_bytes: u64,
-    remote_bytes: u64,
+    }
 }
 
 /// Paging and filter parameters.
@@ -86,7 +77,7 @@ pub(crate) async fn list_topics(
     app: AdmittedApp,
     caller: Caller,
     Params(params): Params<ListParams>,
-) -> Result<axum::Json<Page>, ApiError> {
+) -> Result<axum::Json<TopicList>, ApiError> {
     let limit = page_limit(params.limit)?;
     let after = match params.page_token.as_deref() {
         None => None,
@@ -110,24 +101,17 @@ pub(crate) async fn list_topics(
         .last()
         .filter(|_| more)
         .map(|last| last.name.to_string());
-    let storage = &app.object_storage;
-    let topics = topics
-        .into_iter()
-        .map(|topic| (app.topics.topic_config(&topic), topic))
-        .map(|(config, topic)| Listed {
-            cleanup: config.cleanup,
-            tier: config.tier,
-            local_bytes: topic.bytes,
-            remote_bytes: storage.usage(topic.id).remote_bytes,
-            summary: TopicSummary {
-                records: topic.records,
-                bytes: topic.bytes,
-                unknown_partitions: topic.unknown,
-                topic: wire(topic),
-            },
-        })
-        .collect();
-    Ok(axum::Json(Page {
+    let topics = topics.into_iter().map(|topic| TopicSummary {
+        records: topic.records,
+        bytes: topic.bytes,
+        unknown_partitions: topic.unknown,
+        topic: v1::Topic {
+            local_bytes: Some(topic.bytes),
+            ..wire(&app.features, topic)
+        },
+    });
+    let topics = topics.collect();
+    Ok(axum::Json(TopicList {
         topics,
         next_page_token,
     }))
@@ -148,16 +132,16 @@ pub(crate) async fn list_topics(
 pub(crate) async fn put_topic(
     app: AdmittedApp,
     Topic(name): Topic,
-    Settings(change): Settings<TopicConfigPatch>,
-) -> Result<(StatusCode, axum::Json<TopicDetails>), ApiError> {
+    Settings(change): Settings<TopicPatch>,
+) -> Result<(StatusCode, axum::Json<v1::Topic>), ApiError> {
     let change = change.unwrap_or_default();
-    let (created, topic) = app.topics.put_topic_with(&name, &change).await?;
+    let (created, topic) = app.topics.put_topic(&name, &change).await?;
     let status = if created {
         StatusCode::CREATED
     } else {
         StatusCode::OK
     };
-    Ok((status, details(&app.features, topic)))
+    Ok((status, axum::Json(wire(&app.features, topic))))
 }
 
 /// Describes a topic, its effective settings and, if it is compacted, what compaction has done.
@@ -169,12 +153,12 @@ pub(crate) async fn put_topic(
 pub(crate) async fn get_topic(
     app: AdmittedApp,
     Topic(name): Topic,
-) -> Result<axum::Json<TopicDetails>, ApiError> {
+) -> Result<axum::Json<v1::Topic>, ApiError> {
     let (topic, compaction) = tokio::try_join!(
         app.topics.topic(&name),
         app.compaction.compaction_status(&name)
     )?;
-    let mut response = details(&app.features, topic);
+    let mut response = axum::Json(wire(&app.features, topic));
     response.compaction = compaction;
     Ok(response)
 }
@@ -184,9 +168,11 @@ pub(crate) async fn get_topic(
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct AlterParams {
-    /// Add partitions even if the topic has pending reminders or is a FIFO queue. The body names only `partitions`.
+    /// Add partitions even if the topic has a backlog with `key_ordered` or `latest_per_key`, or is a FIFO queue.
     #[serde(default)]
     force: bool,
+    /// The `preview` of a dry run. The request gets 409 if it would now give up more.
+    if_preview: Option<String>,
 }
 
 /// Changes settings of a topic; omitted settings keep their values.
@@ -195,34 +181,39 @@ pub(crate) struct AlterParams {
     request_body(content = TopicPatch),
     responses(
         (status = 200, body = v1::Topic),
+        (status = 409, description = "More partitions would reorder a backlog with `key_ordered`, and `force` is not set", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn patch_topic(
     app: AdmittedApp,
+    caller: Caller,
     Topic(name): Topic,
     Params(params): Params<AlterParams>,
-    Settings(change): Settings<TopicConfigPatch>,
-) -> Result<(Warning, axum::Json<TopicDetails>), ApiError> {
+    Settings(change): Settings<TopicPatch>,
+) -> Result<(Warning, axum::Json<v1::Topic>), ApiError> {
     let change = change.ok_or_else(|| {
         ApiError::new(
             Code::InvalidBody,
             "the body is empty: name the settings to change",
         )
     })?;
+    let body = serde_json::json!(change).to_string();
+    let step = Step::new(DryRunAction::Put, "topic", name.as_str()).with(body.as_bytes());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let before = app.topics.cleanup_policy(&name).unwrap_or_default();
     let altered = match params.force {
         true => app.topics.force_growth(&name, &change).await?,
-        false => app.topics.alter_topic_with(&name, &change).await?,
+        false => app.topics.alter_topic(&name, &change).await?,
     };
-    let after = change.cleanup.cleanup.unwrap_or(before);
+    let after = change.cleanup.unwrap_or(before);
     let warning = Warning::of_cleanup(before, after, &altered.settings);
     let forgotten = app
         .local
-        .forget_kafka_configs(altered.id, &change.settings)
+        .forget_kafka_configs(altered.id, &change.basic())
         .await;
     forgotten.map_err(|error| {
         ApiError::new(error.code(), error.to_string()).with_outcome(Outcome::Unknown)
     })?;
-    Ok((warning, details(&app.features, altered)))
+    Ok((warning, axum::Json(wire(&app.features, altered))))
 }
 
 /// Deletes a topic and all its records.
@@ -234,9 +225,12 @@ pub(crate) async fn patch_topic(
     ))]
 pub(crate) async fn delete_topic(
     app: AdmittedApp,
+    caller: Caller,
     Topic(name): Topic,
     Params(params): Params<DeleteParams>,
 ) -> Result<StatusCode, ApiError> {
+    let step = Step::new(DryRunAction::Delete, "topic", name.as_str());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     if !params.force {
         app.mirrors.check_deletion(&name)?;
     }
@@ -253,28 +247,24 @@ pub(crate) async fn delete_topic(
 pub(crate) async fn list_partitions(
     app: AdmittedApp,
     Topic(name): Topic,
-) -> Result<axum::Json<PartitionDetailsList>, ApiError> {
+) -> Result<axum::Json<PartitionList>, ApiError> {
     let partitions = app.topics.partitions(&name).await?;
     let id = app.admin.topic_id(&name);
     let stored = id.map(|id| app.object_storage.usage(id).partitions);
     let stored = stored.unwrap_or_default();
     let partitions = partitions.into_iter().map(|partition| {
-        let info = info(&app.features, partition);
-        let stored = stored.get(info.partition as usize);
-        let tiers = PartitionTiersFields {
-            local_bytes: info.bytes,
-            remote_bytes: stored.map_or(0, |it| it.remote_bytes),
-            uploaded_to: stored.map_or(0, |it| it.uploaded_to.0),
-            local_start: stored.map_or(0, |it| it.local_start.0).max(info.log_start),
-        };
-        let tiers = tiers.into();
-        PartitionDetailsFields { info, tiers }.into()
+        let stored = stored.get(partition.partition.0 as usize);
+        info(&app.features, partition, stored)
     });
     let partitions = partitions.collect();
-    Ok(axum::Json(PartitionDetailsListFields { partitions }.into()))
+    Ok(axum::Json(PartitionList { partitions }))
 }
 
-fn info(features: &Features, partition: PartitionStatus) -> PartitionInfo {
+fn info(
+    features: &Features,
+    partition: PartitionStatus,
+    stored: Option<&PartitionStorage>,
+) -> PartitionInfo {
     let record = &partition.record;
     let name = |node: NodeId| features.admin.name_of(node);
     PartitionInfo {
@@ -299,6 +289,12 @@ fn info(features: &Features, partition: PartitionStatus) -> PartitionInfo {
         bytes: partition.stats.bytes,
         unpacked_bytes: partition.stats.unpacked_bytes,
         segments: partition.stats.segments,
+        local_bytes: partition.stats.bytes,
+        remote_bytes: stored.map_or(0, |it| it.remote_bytes),
+        uploaded_to: stored.map_or(0, |it| it.uploaded_to.0),
+        local_start: stored
+            .map_or(0, |it| it.local_start.0)
+            .max(partition.log_start.0),
         state: match partition.state {
             PartitionState::Online => "online".into(),
             PartitionState::Offline(_) if record.leader.is_none() => {
@@ -320,6 +316,8 @@ pub(crate) struct TrimParams {
     /// Do not wait for dead letters that are still being copied. They are lost.
     #[serde(default)]
     force: bool,
+    /// The `preview` of a dry run. The request gets 409 if it would now give up more.
+    if_preview: Option<String>,
 }
 
 /// Deletes the records of a partition below an offset.
@@ -335,10 +333,14 @@ pub(crate) struct TrimParams {
     ))]
 pub(crate) async fn trim_partition(
     app: AdmittedApp,
+    caller: Caller,
     Topic(name): Topic,
     PathPartition(partition): PathPartition,
     Params(params): Params<TrimParams>,
 ) -> Result<axum::Json<Trimmed>, ApiError> {
+    let body = serde_json::json!({"partition": partition.0, "before": params.before}).to_string();
+    let step = Step::new(DryRunAction::Trim, "topic", name.as_str()).with(body.as_bytes());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let before = Offset(params.before);
     let log_start = match params.force {
         true => app.topics.force_trim(&name, partition, before).await?,

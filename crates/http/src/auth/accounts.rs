@@ -9,13 +9,15 @@ use serde_json::Value;
 use super::gate::AuditDetail;
 use super::session::no_authentication;
 use crate::AdmittedApp;
+use crate::auth::caller::Caller;
 use crate::codec::settings::{Patch, Settings};
+use crate::dry_run::{PreviewParams, Step};
 use crate::error::ApiError;
-use crate::extract::{Json, OptionalJson};
+use crate::extract::{Json, OptionalJson, Params};
 use crate::warnings::Warning;
 use pilgrimage_api::v1::{
-    Acl, AclList, AclListFields, AclRule, ApiKey, ApiKeyList, ApiKeyListFields, ApiKeyRotation,
-    NewApiKey, Problem, User, UserList, UserListFields, UserPatch,
+    Acl, AclList, AclRule, ApiKey, ApiKeyList, ApiKeyRotation, DryRunAction, NewApiKey, Problem,
+    User, UserList, UserPatch,
 };
 use pilgrimage_broker::Access;
 use pilgrimage_core::auth::AclResource;
@@ -74,7 +76,7 @@ fn status(is_new: bool) -> StatusCode {
 #[utoipa::path(get, path = "/v1/users", tag = "Users and ACLs", responses((status = 200, body = UserList)))]
 pub(crate) async fn list_users(app: AdmittedApp) -> axum::Json<UserList> {
     let users = app.access.users().await;
-    axum::Json(UserList::from(UserListFields { users }))
+    axum::Json(UserList { users })
 }
 
 /// One user.
@@ -121,15 +123,19 @@ pub(crate) async fn put_user(
 
 /// Deletes a user, with the user's sessions, API keys and ACLs.
 #[utoipa::path(delete, path = "/v1/users/{name}", tag = "Users and ACLs",
-    params(("name" = String, Path, description = "Name of the user")),
+    params(("name" = String, Path, description = "Name of the user"), PreviewParams),
     responses(
         (status = 204, description = "The user is deleted"),
         (status = 409, description = "It is the last admin", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn delete_user(
     app: AdmittedApp,
+    caller: Caller,
+    Params(params): Params<PreviewParams>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
+    let step = Step::new(DryRunAction::Delete, "user", &name);
+    step.check_preview(&app, &caller, params.if_preview).await?;
     secured(&app)?.delete_user(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -138,7 +144,7 @@ pub(crate) async fn delete_user(
 #[utoipa::path(get, path = "/v1/api-keys", tag = "Users and ACLs", responses((status = 200, body = ApiKeyList)))]
 pub(crate) async fn list_api_keys(app: AdmittedApp) -> axum::Json<ApiKeyList> {
     let api_keys = app.api_keys().await;
-    axum::Json(ApiKeyList::from(ApiKeyListFields { api_keys }))
+    axum::Json(ApiKeyList { api_keys })
 }
 
 /// Creates an API key with a user's rights. Only this response shows the key.
@@ -165,7 +171,7 @@ pub(crate) async fn create_api_key(
     request_body(content = ApiKeyRotation, description = "Optional"),
     responses(
         (status = 200, description = "The key with its new secret. Only the list of keys names what it owns", body = ApiKey),
-        (status = 409, description = "Authentication is off, the cluster is below level 7, or too many replaced secrets still work", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "Authentication is off, or too many replaced secrets still work", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn rotate_api_key(
     app: AdmittedApp,
@@ -183,14 +189,18 @@ pub(crate) async fn rotate_api_key(
 
 /// Revokes an API key.
 #[utoipa::path(delete, path = "/v1/api-keys/{id}", tag = "Users and ACLs",
-    params(("id" = String, Path, description = "Id of the key")),
+    params(("id" = String, Path, description = "Id of the key"), PreviewParams),
     responses(
         (status = 204, description = "The key is revoked. The header `pilgrimage-warning` names the subscriptions and schedules that stop"),
     ))]
 pub(crate) async fn delete_api_key(
     app: AdmittedApp,
+    caller: Caller,
+    Params(params): Params<PreviewParams>,
     Path(id): Path<String>,
 ) -> Result<impl IntoResponse, ApiError> {
+    let step = Step::new(DryRunAction::Delete, "api_key", &id);
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let key = app.api_keys().await.into_iter().find(|key| key.id == id);
     secured(&app)?.delete_api_key(&id).await?;
     let warning = key.and_then(|key| key.deletion_warning(WARNING_NAMES));
@@ -203,17 +213,17 @@ pub(crate) async fn list_acls(app: AdmittedApp) -> axum::Json<AclList> {
     let all = app.access.acls().await.into_iter();
     let (transaction_acls, acls) =
         all.partition(|acl| acl.rule.resource == AclResource::Transaction);
-    axum::Json(AclList::from(AclListFields {
+    axum::Json(AclList {
         acls,
         transaction_acls,
-    }))
+    })
 }
 
 /// Adds an ACL. A matching `deny` wins over every role and every `allow`.
 #[utoipa::path(post, path = "/v1/acls", tag = "Users and ACLs", request_body = AclRule, responses(
     (status = 200, description = "An equal rule exists", body = Acl),
     (status = 201, description = "The rule is added", body = Acl),
-    (status = 409, description = "Authentication is off, or the role's name needs a higher cluster level", body = Problem, content_type = "application/problem+json"),
+    (status = 409, description = "Authentication is off", body = Problem, content_type = "application/problem+json"),
     (status = 422, description = "There are too many ACLs", body = Problem, content_type = "application/problem+json"),
 ))]
 pub(crate) async fn create_acl(
@@ -228,14 +238,18 @@ pub(crate) async fn create_acl(
 
 /// Deletes an ACL.
 #[utoipa::path(delete, path = "/v1/acls/{id}", tag = "Users and ACLs",
-    params(("id" = String, Path, description = "Id of the ACL")),
+    params(("id" = String, Path, description = "Id of the ACL"), PreviewParams),
     responses(
         (status = 204, description = "The rule is deleted"),
     ))]
 pub(crate) async fn delete_acl(
     app: AdmittedApp,
+    caller: Caller,
+    Params(params): Params<PreviewParams>,
     Path(id): Path<String>,
 ) -> Result<impl IntoResponse, ApiError> {
+    let step = Step::new(DryRunAction::Delete, "acl", &id);
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let rule = secured(&app)?.delete_acl(&id).await?;
     Ok((
         StatusCode::NO_CONTENT,

@@ -117,6 +117,20 @@ impl Caller {
         }
     }
 
+    /// Requires `read` on the topics of some jobs, and on `results` as far as those jobs are concerned.
+    pub(crate) async fn require_jobs(
+        &self,
+        topics: Vec<TopicName>,
+        results: TopicName,
+    ) -> Result<(), ApiError> {
+        // In this order, because a job's id may name the topic of results itself.
+        self.require_reads(topics).await?;
+        if let Some(user) = &self.user {
+            user.reads_single_jobs(&results);
+        }
+        self.require_reads(vec![results]).await
+    }
+
     /// Requires `read` on the topics whose offsets are committed, or for a heartbeat on those of its member.
     pub(crate) async fn require_commit(
         &self,

@@ -156,7 +156,9 @@ pub(crate) async fn serve<F: Future<Output = Response<Body>>>(
     // A browser token grants nothing on a queue, but reads its results.
     let results = match (&resource, access.resource, user.browser_token()) {
         (Resource::Group(queue), On::Job, Some(_)) => {
-            results_topic(queue).ok().map(Resource::Topic)
+            let results = results_topic(queue).ok();
+            let results = results.inspect(|it| user.reads_single_jobs(it));
+            results.map(Resource::Topic)
         }
         _ => None,
     };

@@ -14,8 +14,8 @@ use crate::conn::middleware::Peer;
 use crate::error::ApiError;
 use crate::extract::Json;
 use pilgrimage_api::v1::{
-    AuthMethod, Identity, IdentityFields, Login, LoginMethods, LoginMethodsFields, OidcCallback,
-    OidcLogin, OidcRedirect, PasswordChange, Permissions, PermissionsFields, Problem, Session,
+    AuthMethod, Identity, Login, LoginMethods, OidcCallback, OidcLogin, OidcRedirect,
+    PasswordChange, Permissions, Problem, Session,
 };
 use pilgrimage_broker::SingleSignOn;
 use pilgrimage_core::auth::{ADMIN, AclResource, role_rules};
@@ -75,7 +75,7 @@ pub(crate) async fn login_methods(
     Extension(peer): Extension<Arc<Peer>>,
 ) -> axum::Json<LoginMethods> {
     let oidc = single_sign_on(&app, &peer).is_ok();
-    axum::Json(LoginMethods::from(LoginMethodsFields { oidc }))
+    axum::Json(LoginMethods { oidc })
 }
 
 fn single_sign_on<'a>(app: &'a App, peer: &Peer) -> Result<SingleSignOn<'a>, ApiError> {
@@ -91,7 +91,7 @@ fn single_sign_on<'a>(app: &'a App, peer: &Peer) -> Result<SingleSignOn<'a>, Api
 /// Starts the console's single sign-on, by authorization code with PKCE.
 #[utoipa::path(post, path = "/v1/login/oidc", tag = "Authentication", request_body = OidcLogin, responses(
     (status = 200, body = OidcRedirect),
-    (status = 409, description = "The node does not use single sign-on, or the cluster level is below 3", body = Problem, content_type = "application/problem+json"),
+    (status = 409, description = "The node does not use single sign-on", body = Problem, content_type = "application/problem+json"),
 ))]
 pub(crate) async fn start_oidc_login(
     State(app): State<Arc<App>>,
@@ -106,7 +106,7 @@ pub(crate) async fn start_oidc_login(
 #[utoipa::path(post, path = "/v1/login/oidc/callback", tag = "Authentication", request_body = OidcCallback, responses(
     (status = 204, description = "The response sets the cookie"),
     (status = 401, description = "The provider refused the code, or its ID token is not valid", body = Problem, content_type = "application/problem+json"),
-    (status = 409, description = "The node does not use single sign-on, or the cluster level is below 3", body = Problem, content_type = "application/problem+json"),
+    (status = 409, description = "The node does not use single sign-on", body = Problem, content_type = "application/problem+json"),
 ))]
 pub(crate) async fn finish_oidc_login(
     State(app): State<Arc<App>>,
@@ -138,14 +138,14 @@ pub(crate) async fn logout(caller: Caller) -> Result<impl IntoResponse, ApiError
 pub(crate) async fn whoami(caller: Caller) -> axum::Json<Identity> {
     axum::Json(match caller.user() {
         Some(user) => user.identity(),
-        None => Identity::from(IdentityFields {
+        None => Identity {
             name: "anonymous".into(),
             roles: Vec::new(),
             method: AuthMethod::Anonymous,
             expires_at: None,
             display_name: None,
             missing_claim: None,
-        }),
+        },
     })
 }
 
@@ -162,10 +162,10 @@ pub(crate) async fn get_permissions(caller: Caller) -> Result<axum::Json<Permiss
     let (transaction_rules, rules) = rules
         .into_iter()
         .partition(|rule| rule.resource == AclResource::Transaction);
-    Ok(axum::Json(Permissions::from(PermissionsFields {
+    Ok(axum::Json(Permissions {
         rules,
         transaction_rules,
-    })))
+    }))
 }
 
 /// Changes the caller's own password, and ends all of the caller's sessions.

@@ -34,7 +34,7 @@ fn needs_authentication() -> ApiError {
 #[utoipa::path(post, path = "/v1/tokens", tag = "Authentication", request_body = NewToken, responses(
     (status = 201, body = IssuedToken),
     (status = 404, description = "There is no such topic", body = Problem, content_type = "application/problem+json"),
-    (status = 409, description = "The node does not use authentication, or the cluster level is below 6", body = Problem, content_type = "application/problem+json"),
+    (status = 409, description = "The node does not use authentication", body = Problem, content_type = "application/problem+json"),
 ))]
 pub(crate) async fn create_token(
     caller: Caller,

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::body::flowing;
-use crate::conn::response_budget::Desk;
+use crate::conn::response_budget::ResponseBudget;
 use crate::error::ApiError;
 use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::{Admitted, Decoder, Features, FetchError, Polled, Portion};
@@ -126,7 +126,7 @@ pub(crate) async fn decode_polled(
 /// The body `head`, the decoded items with commas between them, and `]}`. It is streamed: messages that are locked
 /// cannot be left to the next request.
 pub(crate) fn decoded_list<T: Send + Sync + 'static>(
-    (features, desk, read): (Admitted, Desk, Share),
+    (features, budget, read): (Admitted, ResponseBudget, Share),
     head: Vec<u8>,
     items: Vec<T>,
     record_of: fn(&T) -> (&TopicName, &Record),
@@ -148,10 +148,10 @@ pub(crate) fn decoded_list<T: Send + Sync + 'static>(
         }
         (Bytes::from(out), next)
     });
-    flowing(try_unfold(Some((desk, read, 0)), move |state| {
+    flowing(try_unfold(Some((budget, read, 0)), move |state| {
         let (features, render) = (features.clone(), render.clone());
         async move {
-            let Some((desk, read, from)) = state else {
+            let Some((budget, read, from)) = state else {
                 return Ok::<_, ApiError>(None);
             };
             let rendered = features
@@ -159,12 +159,15 @@ pub(crate) fn decoded_list<T: Send + Sync + 'static>(
                 .with_decoder(move |decoder| render(decoder, from));
             let (piece, next) = rendered.await?;
             // As without decoding, a full memory budget does not keep locked messages from their client.
-            let counted = desk
+            let counted = budget
                 .hand_over(Share::default(), vec![piece.clone()])
                 .await
                 .ok();
             let piece = counted.and_then(|mut pieces| pieces.pop()).unwrap_or(piece);
-            Ok(Some((piece, (next < count).then_some((desk, read, next)))))
+            Ok(Some((
+                piece,
+                (next < count).then_some((budget, read, next)),
+            )))
         }
     }))
 }

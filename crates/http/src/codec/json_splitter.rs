@@ -95,7 +95,7 @@ pub(crate) async fn read_into(
         while let Some(element) = splitter.next(&mut piece) {
             let index = list.count();
             let (named, record) = form.element(index, &well_formed_json(element))?;
-            if let Err(error) = list.add_record(&(named.or(partition), record)).await {
+            if let Err(error) = list.push(&(named.or(partition), record)).await {
                 let is_its_partition =
                     named.is_some() && matches!(error, ProduceError::Partition(_));
                 return Err(ApiError::from(error).with_record(is_its_partition.then_some(index)));

@@ -14,11 +14,12 @@ use pilgrimage_core::record::{DELIVER_AFTER, DELIVER_AT, TRACEPARENT};
 const QUERY: &str = "the query";
 const HEADER: &str = "a header";
 /// The [`stem`]s of the names with which a sender says when its request must have no effect.
-const CONDITIONS: [&str; 5] = [
+const CONDITIONS: [&str; 6] = [
     "expectedoffset",
     "ifmatch",
     "ifnonematch",
     "ifunmodifiedsince",
+    "ifpreview",
     "dryrun",
 ];
 /// A warning names at most so many parameters.
@@ -54,11 +55,6 @@ impl RouteOptions {
             }
         }
         let body = serde_json::to_string(&operation.request_body).unwrap_or_default();
-        // The released type lacks these fields, which only the finished document has.
-        if body.contains("/schemas/AcquireRequest\"") {
-            self.0
-                .extend(["acknowledge", "last_attempts"].map(|it| (it.to_owned(), "the body")));
-        }
         for (name, schema) in schemas {
             if let RefOr::T(Schema::Object(object)) = schema
                 && body.contains(&format!("/schemas/{name}\""))
@@ -192,7 +188,7 @@ fn asks_for_nothing(parts: &Parts, stem: &str, value: Option<&str>) -> bool {
 
 fn unchecked(place: &str, name: &str) -> ApiError {
     let advice = match stem(name).as_str() {
-        "dryrun" => "",
+        "dryrun" | "ifpreview" => "",
         _ => {
             "; a conditional append has expected_offset in the query of a topic's publish or records route"
         }

@@ -15,10 +15,8 @@ use crate::App;
 use crate::error::ApiError;
 use crate::extract::{cut, json_body, parse};
 use pilgrimage_api::v1::setting_tables::{self, Setting, Type};
-use pilgrimage_api::v1::{
-    QueueConfigPatch, QueuePatch, ScheduleSettings, SourceSettings, SubscriptionPatch,
-};
-use pilgrimage_core::types::{TopicConfigPatch, duration_hint, parse_size, parse_span};
+use pilgrimage_api::v1::{QueuePatch, ScheduleSettings, SourceSettings, SubscriptionPatch};
+use pilgrimage_core::types::{TopicPatch, duration_hint, parse_size, parse_span};
 use pilgrimage_schema::nesting::parse_json;
 
 type Fields = Map<String, Value>;
@@ -49,7 +47,7 @@ pub(crate) trait Patch: DeserializeOwned {
     }
 }
 
-impl Patch for TopicConfigPatch {
+impl Patch for TopicPatch {
     const TABLE: &[Setting] = setting_tables::TOPIC;
     const READ_ONLY: &[&str] = &[
         "name",
@@ -106,6 +104,7 @@ impl Patch for QueuePatch {
         "dead_letter_error",
         "exits",
         "oldest_lock_ms",
+        "provisional",
         "report",
     ];
 }
@@ -192,8 +191,8 @@ impl<T: Patch> FromRequest<Arc<App>> for Settings<T> {
 }
 
 /// The settings of a queue, which may be a description that is sent back.
-pub(crate) fn queue_patch(body: &[u8]) -> Result<QueueConfigPatch, ApiError> {
-    let mut fields = match parse_json(body, MAX_DEPTH) {
+pub(crate) fn queue_patch(body: &[u8]) -> Result<QueuePatch, ApiError> {
+    let fields = match parse_json(body, MAX_DEPTH) {
         Ok(Value::Object(fields)) => fields,
         _ => Fields::new(),
     };
@@ -203,13 +202,20 @@ pub(crate) fn queue_patch(body: &[u8]) -> Result<QueueConfigPatch, ApiError> {
             "paused is not a setting: POST to the queue's /pause or /resume",
         ));
     }
-    let given = fields.len();
-    let mut all = QueueConfigPatch::take_from(&mut fields).map_err(ApiError::invalid)?;
-    all.settings = match fields.len() == given {
-        true => patch(body)?,
-        false => patch(Value::Object(fields).to_string().as_bytes())?,
-    };
-    Ok(all)
+    patch(body).map_err(|error| {
+        // Serde does not say which field has the wrong type.
+        let is_invalid = |(name, value): &(&String, &Value)| {
+            let alone = Fields::from_iter([(name.to_string(), (*value).clone())]);
+            setting_tables::QUEUE
+                .iter()
+                .any(|it| it.name == name.as_str())
+                && serde_json::from_value::<QueuePatch>(alone.into()).is_err()
+        };
+        match fields.iter().find(is_invalid) {
+            Some((name, _)) => error.with_advice(&format!("check {name}")),
+            None => error,
+        }
+    })
 }
 
 /// The settings of a subscription, and whether the body is a description. Any other body may hold only settings,

@@ -1,75 +1,74 @@
-//! JSON text as editors save it: a byte order mark is dropped, and UTF-16 becomes UTF-8.
+//! JSON text as editors save it: a byte order mark is dropped, and UTF-16 that has one becomes UTF-8.
 
 use bytes::{Buf, Bytes};
+use encoding_rs::{Decoder, Encoding, UTF_8};
 
 use crate::error::ApiError;
 use pilgrimage_core::record::well_formed_json;
 use pilgrimage_core::types::Code;
 
-const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
+const LONGEST_MARK: usize = 3;
 
 /// Turns the pieces of a body into UTF-8, wherever they are cut. UTF-8 is passed on without a copy.
-#[derive(Debug, Default)]
-pub(crate) struct TextDecoder {
-    /// None until the first bytes have told.
-    encoding: Option<Encoding>,
-    /// The beginning of a byte order mark or of a character.
-    pending: Vec<u8>,
+pub(crate) enum TextDecoder {
+    /// The bytes so far, which may be the beginning of a byte order mark.
+    Start(Bytes),
+    Utf8,
+    Utf16(Decoder),
 }
 
-#[derive(Debug, Clone, Copy)]
-enum Encoding {
-    /// One ASCII byte has come: the next one tells UTF-8 from little-endian UTF-16.
-    Undecided,
-    Utf8,
-    Utf16(fn([u8; 2]) -> u16),
+impl Default for TextDecoder {
+    fn default() -> Self {
+        Self::Start(Bytes::new())
+    }
 }
 
 impl TextDecoder {
     /// The text that is complete with this piece; may be empty.
     pub(crate) fn feed(&mut self, mut piece: Bytes) -> Result<Bytes, ApiError> {
-        if !self.pending.is_empty() {
-            piece = [&std::mem::take(&mut self.pending)[..], &piece]
-                .concat()
-                .into();
-        }
-        let (encoding, mark) = match (self.encoding, &piece[..]) {
-            (Some(encoding @ (Encoding::Utf8 | Encoding::Utf16(_))), _) => (encoding, 0),
-            (_, []) | (None, [0 | 0xef | 0xfe | 0xff] | [0xef, 0xbb]) => {
-                self.pending = piece.to_vec();
-                return Ok(Bytes::new());
+        if let Self::Start(held) = self {
+            if !held.is_empty() {
+                piece = [&held[..], &piece].concat().into();
             }
-            (None, [0xff, 0xfe, ..]) => (Encoding::Utf16(u16::from_le_bytes), 2),
-            (None, [0xfe, 0xff, ..]) => (Encoding::Utf16(u16::from_be_bytes), 2),
-            (None, text) if text.starts_with(UTF8_BOM) => (Encoding::Utf8, UTF8_BOM.len()),
-            // JSON starts with ASCII and contains no NUL, so one in the first character means UTF-16.
-            (None, [1..=0x7f, 0, ..]) => (Encoding::Utf16(u16::from_le_bytes), 0),
-            (None, [0, 1..=0x7f, ..]) => (Encoding::Utf16(u16::from_be_bytes), 0),
-            (None, [1..=0x7f]) => (Encoding::Undecided, 0),
-            (Some(Encoding::Undecided), [0, ..]) => (Encoding::Utf16(u16::from_le_bytes), 1),
-            _ => (Encoding::Utf8, 0),
-        };
-        self.encoding = Some(encoding);
-        piece.advance(mark);
-        let Encoding::Utf16(unit) = encoding else {
+            let (encoding, mark) = match Encoding::for_bom(&piece) {
+                Some(marked) => marked,
+                None if piece.iter().take(2).any(|byte| *byte == 0) => {
+                    let why = "the body has a NUL byte, as UTF-16 without a byte order mark does; send UTF-8";
+                    return Err(ApiError::new(Code::InvalidBody, why));
+                }
+                None if piece.len() < LONGEST_MARK && !piece.first().is_some_and(u8::is_ascii) => {
+                    *held = piece;
+                    return Ok(Bytes::new());
+                }
+                None => (UTF_8, 0),
+            };
+            piece.advance(mark);
+            *self = match encoding == UTF_8 {
+                true => Self::Utf8,
+                false => Self::Utf16(encoding.new_decoder_without_bom_handling()),
+            };
+        }
+        let Self::Utf16(decoder) = self else {
             return Ok(piece);
         };
-        let (mut units, _) = piece.as_chunks::<2>();
-        if let [whole @ .., last] = units
-            && (0xd800..0xdc00).contains(&unit(*last))
-        {
-            // The second half of the surrogate pair is in the next piece.
-            units = whole;
-        }
-        self.pending = piece[2 * units.len()..].to_vec();
-        let chars = char::decode_utf16(units.iter().copied().map(unit));
-        let text = chars.map(|it| it.unwrap_or(char::REPLACEMENT_CHARACTER));
-        Ok(text.collect::<String>().into())
+        let room = decoder.max_utf8_buffer_length(piece.len());
+        let mut text = String::with_capacity(room.ok_or_else(invalid)?);
+        let _ = decoder.decode_to_string(&piece, &mut text, false);
+        text.shrink_to_fit();
+        Ok(text.into())
     }
 
     /// Checks that the body did not end inside a character.
-    pub(crate) fn finish(&self) -> Result<(), ApiError> {
-        self.pending.is_empty().then_some(()).ok_or_else(invalid)
+    pub(crate) fn finish(&mut self) -> Result<(), ApiError> {
+        let is_cut = match std::mem::replace(self, Self::Utf8) {
+            Self::Start(held) => !held.is_empty(),
+            Self::Utf8 => false,
+            Self::Utf16(mut decoder) => {
+                let (.., had_errors) = decoder.decode_to_utf8(&[], &mut [0; 8], true);
+                had_errors
+            }
+        };
+        if is_cut { Err(invalid()) } else { Ok(()) }
     }
 }
 
@@ -96,13 +95,11 @@ mod tests {
         let text = "{\"a\":\"Łódź 😀\"}";
         let marked = format!("\u{feff}{text}");
         let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect();
-        let bodies: [Vec<u8>; 6] = [
+        let bodies: [Vec<u8>; 4] = [
             text.into(),
             marked.clone().into(),
             utf16(u16::to_le_bytes),
             utf16(u16::to_be_bytes),
-            text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         ];
         for (body, step) in bodies
             .iter()
@@ -122,6 +119,14 @@ mod tests {
     fn broken_utf16_is_refused() {
         for body in [&b"\xff\xfea"[..], b"\xff\xfe\x00\xd8"] {
             assert!(as_utf8(Bytes::from_static(body)).is_err(), "{body:?}");
+        }
+    }
+
+    #[test]
+    fn utf16_without_a_byte_order_mark_is_named_as_the_cause() {
+        for body in [b"[\0]\0", b"\0[\0]"] {
+            let error = as_utf8(Bytes::from_static(body)).unwrap_err();
+            assert!(error.problem().detail.contains("byte order mark"));
         }
     }
 

@@ -201,6 +201,9 @@ impl<IO: AsyncRead + Unpin> AsyncRead for HalfClosable<IO> {
         match self.peeked.take_if(|_| buf.remaining() != 0) {
             Some(byte) => {
                 buf.put_slice(&[byte]);
+                // Each flush takes the next byte, so with this one alone a whole body would come byte by byte.
+                // After an error, the next read fails too or finds the end.
+                let _ = self.read(cx, buf);
                 Poll::Ready(Ok(()))
             }
             None => self.read(cx, buf),
@@ -245,5 +248,26 @@ impl<IO: Io> AsyncWrite for HalfClosable<IO> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, join, sink};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn looking_for_the_end_of_the_input_does_not_shorten_the_next_read() {
+        for serving in [Serving::Take, Serving::Read, Serving::Chunks] {
+            let activity = Arc::new(Activity::default());
+            let answering = activity.begin();
+            answering.serves(Some(serving));
+            let mut io = HalfClosable::new(join(&b"a whole body"[..], sink()), activity);
+            io.flush().await.unwrap();
+            let mut buffer = [0; 64];
+            let read = AsyncReadExt::read(&mut io, &mut buffer).await.unwrap();
+            assert_eq!(&buffer[..read], b"a whole body");
+        }
     }
 }

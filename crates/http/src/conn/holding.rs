@@ -21,6 +21,8 @@ use pilgrimage_core::types::Code;
 
 /// The callers that wait for jobs leave one of this many parts of the connections and streams.
 const WORKER_PARTS: usize = 32;
+/// Callers may use half of that part to submit jobs, and to learn that they cannot wait.
+const WORKER_ONLY_PARTS: usize = 2 * WORKER_PARTS;
 
 impl From<TooManyConnections> for ApiError {
     fn from(error: TooManyConnections) -> Self {
@@ -40,16 +42,30 @@ impl From<TooManyReaders> for ApiError {
 
 /// Claims the connection for `user`, and returns who pays. The error is the response.
 pub(crate) fn claim(
+    budgets: &Budgets,
     peer: &Peer,
     user: Option<&str>,
     parts: &Parts,
 ) -> Result<Holder, Box<Response<Body>>> {
-    let refusal = |error: TooManyConnections| match is_wait_path(parts.uri.path()) {
-        // A burst of callers fills the connections before any of them is refused for its wait.
+    let is_caller = !peer.connection.is_claimed() && makes_work(parts);
+    // Before the claim, which a burst would hold for a while, and a connection of HTTP/2 for good.
+    let holder = || user.map_or_else(Holder::default, Holder::user);
+    if is_caller && (budgets.connections).are_short_for(&holder(), WORKER_ONLY_PARTS) {
+        let why = "this node keeps its last connections for workers; try again shortly, or raise its memory_limit";
+        return Err(closing(ApiError::new(Code::Overloaded, why), parts.version));
+    }
+    let refusal = |error: TooManyConnections| match is_caller {
         true => ApiError::new(Code::Overloaded, error.to_string()),
         false => error.into(),
     };
     (peer.connection.claim(user)).map_err(|error| closing(refusal(error), parts.version))
+}
+
+/// Whether the request waits for jobs, or writes what may be one.
+fn makes_work(parts: &Parts) -> bool {
+    let path = parts.uri.path();
+    let is_write = path.ends_with("/publish") || path.ends_with("/records");
+    is_wait_path(path) || is_write && parts.method == axum::http::Method::POST
 }
 
 /// Charges a request with a browser token, and its connection, to the share of tokens. The error is the response.
@@ -70,19 +86,29 @@ pub(crate) fn claim_for_token(
 
 /// The response to a refusal for lack of connections, which frees its own. Other errors leave that open.
 pub(crate) fn closes(error: ApiError, version: Version) -> Response<Body> {
-    match error.problem().code {
-        Code::Overloaded => *closing(error, version),
-        _ => error.into_response(),
+    let mut response = error.clone().into_response();
+    close_after(&error, &mut response, version);
+    response
+}
+
+/// As [`closes`], for a response that reports the refusal in its body.
+pub(crate) fn close_after(refusal: &ApiError, response: &mut Response<Body>, version: Version) {
+    if refusal.problem().code == Code::Overloaded {
+        close(response, version);
     }
 }
 
 fn closing(error: ApiError, version: Version) -> Box<Response<Body>> {
     let mut response = error.into_response();
+    close(&mut response, version);
+    Box::new(response)
+}
+
+fn close(response: &mut Response<Body>, version: Version) {
     if version < Version::HTTP_2 {
         let close = HeaderValue::from_static("close");
         response.headers_mut().insert(header::CONNECTION, close);
     }
-    Box::new(response)
 }
 
 /// Counts a request of HTTP/2, of which one connection can have hundreds in progress.
@@ -108,7 +134,7 @@ pub(crate) fn take_stream(
 /// finish that job.
 pub(crate) fn leave_room_for_workers(budgets: &Budgets, version: Version) -> Result<(), ApiError> {
     let is_short = match (version < Version::HTTP_2, &budgets.streams) {
-        (true, _) => budgets.connections.are_short_for_caller(WORKER_PARTS),
+        (true, _) => (budgets.connections).are_short_for(&Holder::current(), WORKER_PARTS),
         (false, Some(streams)) => streams
             .of_caller()
             .try_take(streams.size().div_ceil(WORKER_PARTS))

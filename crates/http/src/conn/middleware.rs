@@ -19,7 +19,7 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use super::half_close::Serving;
 use super::origins::Origins;
 use super::pages::PageStream;
-use super::proxy_hints::explain_refusal;
+use super::proxy_hints::{explain_forwarded, explain_refusal};
 use super::response_budget::Untaken;
 use super::tcp_acks::Ends;
 use super::timeouts::Answering;
@@ -32,7 +32,7 @@ use crate::{App, Router, assets, hooks, registry, sqs};
 use pilgrimage_api::v1::{NDJSON, PROBLEM};
 use pilgrimage_broker::budget::Connection;
 use pilgrimage_core::auth::guard::{AllowedHosts, Provenance, Refusal, check};
-use pilgrimage_core::auth::{Policy, Principal};
+use pilgrimage_core::auth::{AnonymousAccess, Policy, Principal};
 use pilgrimage_core::types::Code;
 
 /// Who is at the other end of a connection, and what it may ask for.
@@ -208,6 +208,12 @@ fn is_ip(host: &str) -> bool {
     host.parse::<SocketAddr>().is_ok() || address.parse::<IpAddr>().is_ok()
 }
 
+/// Whether a proxy or a tunnel says that it has passed the request on.
+fn is_forwarded(headers: &HeaderMap) -> bool {
+    let mut names = headers.keys();
+    names.any(|name| name == header::FORWARDED || name.as_str().starts_with("x-forwarded-"))
+}
+
 fn admit(app: &App, peer: &Peer, request: &Request<Incoming>) -> Result<(), ApiError> {
     let headers = request.headers();
     let bytes = headers
@@ -246,6 +252,13 @@ fn admit(app: &App, peer: &Peer, request: &Request<Incoming>) -> Result<(), ApiE
     // A tunnel passes its public name on. A web page cannot use this, because its POST has an origin.
     if app.hosts.is_empty() && origin.is_none() && hooks::is_hook(request) {
         return Ok(());
+    }
+    // Such a connection comes from loopback, but its caller may be anywhere.
+    if peer.policy.anonymous == AnonymousAccess::Loopback
+        && is_forwarded(headers)
+        && !(asks_for_health || hooks::is_hook(request) || app.admission.requires_auth())
+    {
+        return Err(ApiError::new(Code::Forbidden, explain_forwarded()));
     }
     let site = text_of(headers, const { HeaderName::from_static("sec-fetch-site") })?;
     let (mode, dest) = match site {
@@ -403,7 +416,7 @@ pub(super) fn share_with(headers: &mut HeaderMap, origin: HeaderValue) {
         HeaderValue::from_static(
             "pilgrimage-durability, pilgrimage-next, pilgrimage-high-watermark, pilgrimage-offset, \
              pilgrimage-partition, pilgrimage-timestamp, pilgrimage-key, idempotent-replayed, \
-             pilgrimage-schema-id, pilgrimage-warning, retry-after, x-amzn-query-error, x-amzn-requestid, \
+             pilgrimage-receipt, pilgrimage-schema-id, pilgrimage-warning, retry-after, x-amzn-query-error, x-amzn-requestid, \
              pilgrimage-partition-count, pilgrimage-cluster-level",
         ),
     );

@@ -1,9 +1,6 @@
 //! Recognises the event streams of web pages, and gives them what `EventSource` needs to continue.
 //!
 //! It gives up for good at any status but 200, and some implementations keep only the id of an event that has data.
-//!
-//! No header tells it for certain from a page that calls `fetch` and takes every line that starts with `data:` for a
-//! record. So the events that only `EventSource` needs are written in forms of the standard that have no such line.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -17,7 +14,6 @@ use tokio_util::sync::CancellationToken;
 use crate::auth::tokens;
 use crate::codec::accept::prefers_to_json;
 use crate::codec::body::flowing;
-use crate::codec::query;
 use crate::jobs::is_job_path;
 use pilgrimage_api::v1::SSE;
 
@@ -31,44 +27,30 @@ const PROBLEM_BYTES_MAX: usize = 64 * 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Audience {
     Script,
-    /// A page that calls `fetch`, or a polyfill that uses `XMLHttpRequest`.
     Page,
-    /// A page that bypasses the cache, as `EventSource` does.
-    UncachedPage,
-    /// A polyfill with a Bearer token, or our `LiveStream` in a browser whose cache is switched off.
-    PageOrLiveStream,
 }
 
 impl Audience {
     pub(crate) fn of(uri: &Uri, headers: &HeaderMap) -> Self {
-        if !prefers_to_json(headers, SSE)
-            || !(is_browser(headers) || tokens::find(uri, headers).is_some())
-        {
-            Self::Script
-        } else {
-            let is_uncached = headers.contains_key(header::CACHE_CONTROL);
-            match (may_be_live_stream(uri, headers), is_uncached) {
-                (false, false) => Self::Page,
-                (false, true) => Self::UncachedPage,
-                (true, false) => Self::Script,
-                (true, true) => Self::PageOrLiveStream,
-            }
-        }
+        let is_page = prefers_to_json(headers, SSE)
+            && (is_browser(headers) || tokens::find(uri, headers).is_some());
+        if is_page { Self::Page } else { Self::Script }
     }
 
-    /// The event that carries only a position. It `is_news` unless the request or an event with data has given it.
-    pub(crate) fn position_event(self, position: &str, is_news: bool) -> String {
+    /// The event that carries only a position.
+    pub(crate) fn position_event(self, position: &str) -> String {
         let fields = match self {
             Self::Script => "",
-            // Some libraries also pass on an event without data, and their users skip it by its name.
-            Self::Page if !is_news => "event: position\n",
-            // A field without a colon has an empty value.
-            Self::Page | Self::UncachedPage => "event: position\ndata\n",
-            // The `LiveStream` of 0.5.0 takes all data for records. Unlike the standard, it ends no line at a carriage return.
-            Self::PageOrLiveStream => "event: position\rdata\n",
+            // A field without a colon is empty, and a page that takes each `data:` line for a record does not see it.
+            Self::Page => "event: position\ndata\n",
         };
         format!("id: {position}\n{fields}\n")
     }
+}
+
+/// The event that reports a problem document, and after which a stream ends.
+pub(crate) fn problem_event(problem: &[u8]) -> Vec<u8> {
+    [b"event: problem\ndata: ", problem, b"\n\n"].concat()
 }
 
 /// Browsers send `Sec-Fetch-Site` only to HTTPS and loopback. Node.js sends `Sec-Fetch-Mode` too, so that does not count.
@@ -88,23 +70,12 @@ fn has_bearer_token(headers: &HeaderMap) -> bool {
     authorization.is_some_and(|it| it.as_bytes().starts_with(b"Bearer "))
 }
 
-/// Whether the request has the form of those of the TypeScript client, which retries and resumes by itself.
-fn may_be_live_stream(uri: &Uri, headers: &HeaderMap) -> bool {
-    let mut names = query::pairs(uri).map(|(name, _)| name);
-    has_bearer_token(headers)
-        && !headers.contains_key("last-event-id")
-        && names.next() == Some("from")
-        && names.all(|name| matches!(name, "decode" | "trimmed"))
-}
-
 /// A web page's request for an event stream.
 pub(crate) struct PageStream {
     last_event_id: Option<HeaderValue>,
     is_firefox: bool,
     /// Whether it may be a plain `fetch`, whose libraries retry an error but take the end of a stream for final.
     needs_status: bool,
-    /// Whether it may take all data for records. Readers of groups and jobs look at the name of each event.
-    expects_records: bool,
 }
 
 impl PageStream {
@@ -114,12 +85,11 @@ impl PageStream {
             && (uri.path().ends_with("/records")
                 || uri.path().ends_with("/events")
                 || is_job_path(uri.path()))
-            && Audience::of(uri, headers) != Audience::Script;
+            && Audience::of(uri, headers) == Audience::Page;
         is_page.then(|| Self {
             last_event_id: headers.get("last-event-id").cloned(),
             is_firefox: user_agent(headers).contains("Firefox/"),
             needs_status: has_bearer_token(headers) && !headers.contains_key(header::CACHE_CONTROL),
-            expects_records: uri.path().ends_with("/records") && !may_be_live_stream(uri, headers),
         })
     }
 
@@ -160,18 +130,7 @@ impl PageStream {
         let problem = to_bytes(problem, PROBLEM_BYTES_MAX)
             .await
             .unwrap_or_default();
-        // A carriage return ends a line for `EventSource`, but not for a page that splits the text at line feeds.
-        let line_end = if self.expects_records { b"\r" } else { b"\n" };
-        event.extend(
-            [
-                &b"event: problem"[..],
-                line_end,
-                b"data: ",
-                &problem,
-                b"\n\n",
-            ]
-            .concat(),
-        );
+        event.extend(problem_event(&problem));
         head.status = StatusCode::OK;
         head.headers.remove(header::CONTENT_LENGTH);
         head.headers

@@ -39,6 +39,15 @@ pub(crate) fn explain_refusal(refusal: &Refusal, request: &Provenance<'_>) -> St
     detail
 }
 
+/// The text for a forwarded request to a node that is open only to its own machine.
+pub(crate) fn explain_forwarded() -> &'static str {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    let detail = "this node has no authentication, so a request with Forwarded or X-Forwarded-* reaches only hooks and \
+        probes: start it with --auth, or with --allow-anonymous to give every caller of the proxy all rights";
+    warn(&NEXT, detail);
+    detail
+}
+
 /// The error for a rejected `Authorization` header on a request that was probably meant to use a session.
 pub(crate) fn explain_authorization(error: AuthError) -> AuthError {
     static NEXT: AtomicU64 = AtomicU64::new(0);

@@ -77,7 +77,7 @@ impl Drop for Piece {
 }
 
 /// What a request reads into: the node's memory, on its connection's account.
-pub(crate) struct Desk {
+pub(crate) struct ResponseBudget {
     memory: Budget,
     reads: ReadBudget,
     timeout: Duration,
@@ -86,7 +86,7 @@ pub(crate) struct Desk {
     connection: Arc<Untaken>,
 }
 
-impl FromRequestParts<Arc<App>> for Desk {
+impl FromRequestParts<Arc<App>> for ResponseBudget {
     type Rejection = ApiError;
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, ApiError> {
         Ok(Self::new(app, known_peer(&parts.extensions)?))
@@ -96,7 +96,7 @@ impl FromRequestParts<Arc<App>> for Desk {
 /// The memory of a read: for its response, and for the batches from which that is made.
 pub(crate) type Room = ReadMemory;
 
-impl Desk {
+impl ResponseBudget {
     pub(crate) fn new(app: &App, peer: &Peer) -> Self {
         Self {
             reads: app.admission.budgets().reads.clone(),
@@ -242,8 +242,8 @@ mod tests {
     use pilgrimage_core::types::Code;
     use pilgrimage_core::types::memory::MemoryPlan;
 
-    fn desk(bytes: usize) -> Desk {
-        Desk {
+    fn budget(bytes: usize) -> ResponseBudget {
+        ResponseBudget {
             memory: Budget::new(bytes, Exhausted::Responses),
             reads: ReadBudget::default(),
             timeout: Duration::from_millis(30),
@@ -256,18 +256,18 @@ mod tests {
     async fn a_reader_that_waits_gets_its_turn_between_two_steps_of_a_scan() {
         let plan = MemoryPlan::new(Some(256 << 20)).unwrap();
         let reads = ReadBudget::new(&Account::new(plan), plan, Decompression::default());
-        let (desk, step) = (
-            Desk {
+        let (budget, step) = (
+            ResponseBudget {
                 reads,
-                ..desk(1 << 30)
+                ..budget(1 << 30)
             },
             4 << 20,
         );
         for rendered in [0, 2 * SMALL_BYTES] {
-            let scan = desk.take(step).await.unwrap();
-            let mut other = Box::pin(desk.take(step));
+            let scan = budget.take(step).await.unwrap();
+            let mut other = Box::pin(budget.take(step));
             assert!((&mut other).now_or_never().is_none());
-            let mut passing = Box::pin(desk.pass_turn(scan, rendered, step));
+            let mut passing = Box::pin(budget.pass_turn(scan, rendered, step));
             let _kept = (&mut passing).now_or_never();
             assert!(other.now_or_never().is_some());
         }
@@ -275,35 +275,35 @@ mod tests {
 
     #[tokio::test]
     async fn room_is_taken_before_reading_and_free_when_the_client_has_taken_the_piece() {
-        let desk = desk(10);
-        let room = desk.take(8).await.unwrap();
-        let piece = desk.hand_out(room, Bytes::from("12345")).unwrap();
-        assert_eq!(desk.memory.free(), 5);
-        let refused = desk.take(6).await.unwrap_err();
+        let budget = budget(10);
+        let room = budget.take(8).await.unwrap();
+        let piece = budget.hand_out(room, Bytes::from("12345")).unwrap();
+        assert_eq!(budget.memory.free(), 5);
+        let refused = budget.take(6).await.unwrap_err();
         assert_eq!(refused.code(), Code::Overloaded);
-        let (room, ()) = tokio::join!(desk.take(6), async { drop(piece) });
-        let larger = desk.hand_out(room.unwrap(), Bytes::from("12345678901"));
+        let (room, ()) = tokio::join!(budget.take(6), async { drop(piece) });
+        let larger = budget.hand_out(room.unwrap(), Bytes::from("12345678901"));
         assert_eq!(larger.unwrap_err().code(), Code::Overloaded);
-        assert_eq!(desk.memory.free(), 10);
+        assert_eq!(budget.memory.free(), 10);
     }
 
     #[tokio::test]
     async fn only_a_piece_that_lies_for_a_whole_turn_is_stuck() {
-        let desk = desk(10);
+        let budget = budget(10);
         let piece = async || {
-            let room = desk.take(1).await.unwrap();
-            desk.hand_out(room, Bytes::from("1")).unwrap()
+            let room = budget.take(1).await.unwrap();
+            budget.hand_out(room, Bytes::from("1")).unwrap()
         };
         let first = piece().await;
-        assert!(!desk.connection.is_stuck());
+        assert!(!budget.connection.is_stuck());
         let second = piece().await;
-        assert!(desk.connection.is_stuck());
+        assert!(budget.connection.is_stuck());
         drop(first);
         assert!(
-            desk.connection.is_stuck(),
+            budget.connection.is_stuck(),
             "the second one lies there still"
         );
         drop(second);
-        assert!(!desk.connection.is_stuck());
+        assert!(!budget.connection.is_stuck());
     }
 }

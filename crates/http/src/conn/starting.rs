@@ -164,7 +164,7 @@ async fn respond(head: &[u8], origins: &Origins, waits: &str) -> Vec<u8> {
         return alive();
     }
     let detail = match waits {
-        "" => "the node is starting; try again shortly".to_owned(),
+        "" => "the node is starting; if that lasts, its log says why".to_owned(),
         waits => format!("the node is starting: {waits}"),
     };
     let refusal = ApiError::new(Code::NotReady, detail);

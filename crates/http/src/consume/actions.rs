@@ -1,11 +1,9 @@
-//! The acknowledgements in a request. The released types that document them lack what came with jobs.
+//! The acknowledgements in a request.
 
 use std::collections::BTreeSet;
+use std::iter::repeat_n;
 use std::num::NonZeroU32;
 use std::time::Duration;
-
-use serde::Deserialize;
-use utoipa::ToSchema;
 
 use super::queues::millis;
 use crate::AdmittedApp;
@@ -13,7 +11,7 @@ use crate::auth::caller::Caller;
 use crate::error::ApiError;
 use crate::extract::{duration, group_name};
 use crate::warnings::{KEY_NOT_RESTING, Warning};
-use pilgrimage_api::v1::{self, ReleaseWithReason, tokens_or};
+use pilgrimage_api::v1::{AcknowledgeRequest, TransactionQueue};
 use pilgrimage_broker::FinishedMessages;
 use pilgrimage_broker::jobs::Failure;
 use pilgrimage_core::auth::{Operation, Resource};
@@ -22,82 +20,50 @@ use pilgrimage_engine::queue::{Action, LockLost, Snooze, Token};
 
 const DELAY_MAX: Duration = Duration::from_millis(limits::QUEUE_DELAY_MS_MAX);
 
-/// A `Reject`.
-#[derive(Default, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct RejectBody {
-    /// The message's token.
-    token: String,
-    /// The reason, which is stored in the dead letter.
-    #[serde(default)]
-    reason: String,
-    /// The stack trace of the failure, of which 8 KiB are kept. It needs a reason, and cluster level 9.
-    stack: Option<String>,
+/// The tokens that a request renews and that are among the lost ones.
+pub(super) fn lost_renewals(request: &AcknowledgeRequest, lost: &[String]) -> Vec<Token> {
+    let lost = BTreeSet::from_iter(lost);
+    let renewals = request.renew.iter().filter(|it| lost.contains(&it.token));
+    renewals.filter_map(|it| it.token.parse().ok()).collect()
 }
 
-impl From<String> for RejectBody {
-    fn from(token: String) -> Self {
-        Self {
-            token,
-            ..Self::default()
+/// Moves out those `actions` of a request that reject a job with a stack trace, because they may have to wait.
+pub(super) fn take_traced<'a>(
+    request: &'a AcknowledgeRequest,
+    app: &AdmittedApp,
+    actions: &mut Vec<(Token, Action)>,
+) -> Vec<Failure<'a>> {
+    let (released, rejected) = (request.release.iter(), request.reject.iter());
+    let failures = released
+        .map(|it| (it.reason.as_deref(), it.stack.as_deref()))
+        .chain(rejected.map(|it| (Some(it.reason.as_str()), it.stack.as_deref())));
+    let mut failures = repeat_n((None, None), request.accept.len()).chain(failures);
+    let mut traced = Vec::new();
+    actions.retain(|(token, action)| match (action, failures.next()) {
+        (Action::Reject { .. }, Some((Some(reason), stack @ Some(text))))
+            if !text.is_empty() && app.jobs.can_reject() =>
+        {
+            traced.push(Failure {
+                token: *token,
+                reason,
+                stack,
+            });
+            false
         }
-    }
+        _ => true,
+    });
+    traced
 }
 
-/// A `Renew`.
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct RenewBody {
-    /// The message's token.
-    token: String,
-    /// The new lock duration, from now.
-    lock: String,
-    /// Moves the delivery's deadline to this long from now, at most 7 days. It needs cluster level 9.
-    timeout: Option<String>,
-}
-
-/// An `AcknowledgeRequest`.
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub(crate) struct Actions {
-    accept: Vec<String>,
-    #[serde(deserialize_with = "tokens_or")]
-    release: Vec<ReleaseWithReason>,
-    #[serde(deserialize_with = "tokens_or")]
-    reject: Vec<RejectBody>,
-    renew: Vec<RenewBody>,
-    #[serde(deserialize_with = "tokens_or")]
-    snooze: Vec<v1::Snooze>,
-    pub(super) complete: Vec<v1::JobCompletion>,
-}
-
-impl Actions {
-    pub(super) fn len(&self) -> usize {
-        self.accept.len()
-            + self.release.len()
-            + self.reject.len()
-            + self.renew.len()
-            + self.snooze.len()
-            + self.complete.len()
-    }
-
-    /// The tokens that it renews and that are among the lost ones.
-    pub(super) fn lost_renewals(&self, lost: &[String]) -> Vec<Token> {
-        let lost = BTreeSet::from_iter(lost);
-        let renewals = self.renew.iter().filter(|it| lost.contains(&it.token));
-        renewals.filter_map(|it| it.token.parse().ok()).collect()
-    }
-
-    pub(super) fn snoozes(&self) -> Result<Vec<Snooze>, ApiError> {
-        let snoozes = self.snooze.iter().map(|it| {
-            Ok(Snooze {
-                token: token(&it.token)?,
-                delay_ms: delay_ms(it.delay.as_deref())?.unwrap_or(0),
-                whole_key: it.whole_key,
-            })
-        });
-        snoozes.collect()
-    }
+pub(super) fn snoozes(request: &AcknowledgeRequest) -> Result<Vec<Snooze>, ApiError> {
+    let snoozes = request.snooze.iter().map(|it| {
+        Ok(Snooze {
+            token: token(&it.token)?,
+            delay_ms: delay_ms(it.delay.as_deref())?.unwrap_or(0),
+            whole_key: it.whole_key,
+        })
+    });
+    snoozes.collect()
 }
 
 /// The tokens of a request, and what has become of each.
@@ -108,7 +74,23 @@ pub(super) struct Outcomes {
     pub(super) warning: Warning,
 }
 
-/// Carries out the snoozes of an authorised request. They go apart from its other actions, whose type is released.
+impl Outcomes {
+    /// Carries out the [traced rejections](take_traced) of an authorised request.
+    pub(super) async fn reject(
+        &mut self,
+        app: &AdmittedApp,
+        queue: &GroupName,
+        traced: &[Failure<'_>],
+    ) -> Result<(), ApiError> {
+        if !traced.is_empty() {
+            self.results.extend(app.jobs.reject(queue, traced).await?);
+            self.tokens.extend(traced.iter().map(|it| it.token));
+        }
+        Ok(())
+    }
+}
+
+/// Carries out the snoozes of an authorised request.
 pub(super) async fn snooze(
     app: &AdmittedApp,
     queue: &GroupName,
@@ -162,43 +144,29 @@ fn failure<'a>(
     }
 }
 
-/// A `TransactionQueue`.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct QueueActions {
-    queue: String,
-    #[serde(default)]
-    accept: Vec<String>,
-    #[serde(default, deserialize_with = "tokens_or")]
-    release: Vec<ReleaseWithReason>,
-    #[serde(default, deserialize_with = "tokens_or")]
-    reject: Vec<RejectBody>,
+/// The messages that a transaction finishes.
+pub(super) async fn finished_messages(
+    given: TransactionQueue,
+    app: &AdmittedApp,
+    caller: &Caller,
+) -> Result<FinishedMessages, ApiError> {
+    let queue = group_name(given.queue)?;
+    let request = AcknowledgeRequest {
+        accept: given.accept,
+        release: given.release,
+        reject: given.reject,
+        ..AcknowledgeRequest::default()
+    };
+    let actions = actions(app, caller, &queue, &request).await?;
+    Ok(FinishedMessages { queue, actions })
 }
 
-impl QueueActions {
-    pub(super) async fn parse(
-        self,
-        app: &AdmittedApp,
-        caller: &Caller,
-    ) -> Result<FinishedMessages, ApiError> {
-        let queue = group_name(self.queue)?;
-        let request = Actions {
-            accept: self.accept,
-            release: self.release,
-            reject: self.reject,
-            ..Actions::default()
-        };
-        let actions = actions(app, caller, &queue, &request).await?;
-        Ok(FinishedMessages { queue, actions })
-    }
-}
-
-/// The actions of a request, apart from its snoozes.
+/// The actions of a request, apart from its snoozes: its acceptances, releases, rejections and renewals, in that order.
 pub(super) async fn actions(
     app: &AdmittedApp,
     caller: &Caller,
     queue: &GroupName,
-    request: &Actions,
+    request: &AcknowledgeRequest,
 ) -> Result<Vec<(Token, Action)>, ApiError> {
     let (mut actions, mut failures, mut indexes) = (Vec::new(), Vec::new(), Vec::new());
     for accepted in &request.accept {

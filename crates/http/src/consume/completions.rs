@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::value::RawValue;
+
 use super::actions::{Outcomes, token};
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::error::ApiError;
-use pilgrimage_api::v1::{JobCompletion, RefusedResult, RefusedResultFields};
+use pilgrimage_api::v1::{JobCompletion, RefusedResult};
 use pilgrimage_broker::jobs::{Completed, Completion, results_topic};
 use pilgrimage_core::types::{Code, GroupName};
 use pilgrimage_engine::queue::{LockLost, Token};
@@ -21,7 +23,22 @@ pub(super) struct Completions {
 
 fn refusal(token: Token, error: &ApiError) -> RefusedResult {
     let (token, problem) = (token.to_string(), error.problem().clone());
-    RefusedResultFields { token, problem }.into()
+    RefusedResult { token, problem }
+}
+
+/// A result has exactly one of the two.
+pub(crate) fn value_or_error(
+    value: Option<Box<RawValue>>,
+    error: Option<String>,
+) -> Result<Result<Box<RawValue>, String>, ApiError> {
+    match (value, error) {
+        (Some(value), None) => Ok(Ok(value)),
+        (None, Some(error)) => Ok(Err(error)),
+        (None, None) | (Some(_), Some(_)) => Err(ApiError::new(
+            Code::InvalidBody,
+            "a result needs either the field `value` or `error`",
+        )),
+    }
 }
 
 impl Completions {
@@ -53,11 +70,11 @@ impl Completions {
             all.unsent.push(Completion {
                 token,
                 id: it.id,
-                value: it.value,
+                value: value_or_error(it.value, it.error)?,
                 has_progress: it.has_progress,
             });
         }
-        app.count_written(|| all.unsent.iter().map(|it| it.value.get().len()).sum());
+        app.count_written(|| all.unsent.iter().map(Completion::bytes).sum());
         Ok(all)
     }
 

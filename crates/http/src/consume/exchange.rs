@@ -1,102 +1,45 @@
-//! The acknowledgements that an acquire carries, and their results. The released types have no fields for them.
+//! The acknowledgements that an acquire carries, and their results.
 
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-
-use super::actions::{Actions, Outcomes, timeout_ms};
+use super::actions::{Outcomes, lost_renewals, timeout_ms};
 use crate::AdmittedApp;
 use crate::error::{ApiError, asks_to_retry};
-use pilgrimage_api::v1::{Acknowledged, AcquireRequest, RefusedResult};
+use pilgrimage_api::v1::{AcknowledgeRequest, Acknowledged, AcquireRequest, RefusedResult};
 use pilgrimage_broker::jobs::JobTerms;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::{LockLost, Loss, Token};
 use pilgrimage_render::json_out::put;
 
-/// An `AcquireRequest`. Flattening that would let unknown fields pass.
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub(crate) struct AcquireBody {
-    max: Option<usize>,
-    lock: Option<String>,
-    wait: Option<String>,
-    topics: Option<Vec<String>>,
-    acknowledge: Option<Actions>,
-    timeout: Option<String>,
-    last_attempts: bool,
+/// What a worker of jobs adds to an acquire.
+pub(super) fn job_terms(request: &AcquireRequest) -> Result<Option<JobTerms>, ApiError> {
+    let timeout_ms = request.timeout.as_deref().map(timeout_ms).transpose()?;
+    let terms = JobTerms {
+        timeout_ms,
+        last_attempts: Vec::new(),
+    };
+    Ok((timeout_ms.is_some() || request.last_attempts).then_some(terms))
 }
 
-impl AcquireBody {
-    pub(super) fn job_terms(&self) -> Result<Option<JobTerms>, ApiError> {
-        let (timeout_ms, last_attempts) = (
-            self.timeout.as_deref().map(timeout_ms).transpose()?,
-            Vec::new(),
-        );
-        Ok(
-            (timeout_ms.is_some() || self.last_attempts).then_some(JobTerms {
-                timeout_ms,
-                last_attempts,
-            }),
-        )
+/// Adds the results of jobs that were refused, and why renewals are lost.
+pub(super) async fn explain(
+    app: &AdmittedApp,
+    (queue, request): (&GroupName, &AcknowledgeRequest),
+    mut result: Acknowledged,
+    refused: Vec<RefusedResult>,
+) -> Acknowledged {
+    if refused.iter().any(|it| asks_to_retry(it.problem.status)) {
+        app.shared.admission.note_refused_worker(queue);
     }
-
-    pub(super) fn split(self) -> (AcquireRequest, Option<Actions>) {
-        let request = AcquireRequest {
-            max: self.max,
-            lock: self.lock,
-            wait: self.wait,
-            topics: self.topics,
-        };
-        (request, self.acknowledge)
-    }
-}
-
-/// An `Acknowledged`, with the results of jobs that were refused.
-#[derive(Serialize)]
-pub(crate) struct Settled {
-    #[serde(flatten)]
-    pub(super) acknowledged: Acknowledged,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) refused: Vec<RefusedResult>,
-    #[serde(flatten)]
-    pub(super) losses: Losses,
-}
-
-/// Why renewals are lost.
-#[derive(Default, Serialize, ToSchema)]
-pub(crate) struct Losses {
-    /// The lost tokens of `renew` whose jobs were cancelled.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    cancelled: Vec<String>,
-    /// The lost tokens of `renew` whose deliveries have reached their `timeout`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    timed_out: Vec<String>,
-}
-
-impl Settled {
-    pub(super) async fn new(
-        app: &AdmittedApp,
-        (queue, request): (&GroupName, &Actions),
-        acknowledged: Acknowledged,
-        refused: Vec<RefusedResult>,
-    ) -> Self {
-        if refused.iter().any(|it| asks_to_retry(it.problem.status)) {
-            app.shared.admission.note_refused_worker(queue);
-        }
-        let (lost, mut losses) = (request.lost_renewals(&acknowledged.lost), Losses::default());
-        if !lost.is_empty() {
-            for (token, loss) in app.jobs.explain_losses(queue, lost).await {
-                match loss {
-                    Loss::Cancelled => losses.cancelled.push(token.to_string()),
-                    Loss::TimedOut => losses.timed_out.push(token.to_string()),
-                }
+    result.refused = refused;
+    let lost = lost_renewals(request, &result.lost);
+    if !lost.is_empty() {
+        for (token, loss) in app.jobs.explain_losses(queue, lost).await {
+            match loss {
+                Loss::Cancelled => result.cancelled.push(token.to_string()),
+                Loss::TimedOut => result.timed_out.push(token.to_string()),
             }
         }
-        Self {
-            acknowledged,
-            refused,
-            losses,
-        }
     }
+    result
 }
 
 pub(super) fn acknowledged(
@@ -115,12 +58,13 @@ pub(super) fn acknowledged(
     Acknowledged {
         acknowledged: results.len() + others.results.len() - lost.len(),
         lost,
+        ..Acknowledged::default()
     }
 }
 
 /// An `Acquired`, up to its first message.
 pub(super) fn head(
-    settled: Option<Settled>,
+    settled: Option<Acknowledged>,
     terms: Option<JobTerms>,
     acquire_error: Option<String>,
 ) -> Vec<u8> {

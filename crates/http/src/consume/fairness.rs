@@ -7,10 +7,10 @@ use super::messages::Consumer;
 use super::queues::{ROOM, details, json_response};
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
-use crate::conn::response_budget::Desk;
+use crate::conn::response_budget::ResponseBudget;
 use crate::error::ApiError;
 use crate::extract::Group;
-use pilgrimage_api::v1::{KeyBacklogs, Queue, QueueDetails};
+use pilgrimage_api::v1::{KeyBacklogs, Queue};
 use pilgrimage_core::types::GroupName;
 use pilgrimage_render::json_out::put;
 
@@ -34,10 +34,10 @@ pub(crate) async fn list_queue_keys(
     app: AdmittedApp,
     consumer: Consumer,
     caller: Caller,
-    desk: Desk,
+    budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
     // The reads take their own shares of the budget, so the response must not hold one meanwhile.
-    desk.await_room(ROOM).await?;
+    budget.await_room(ROOM).await?;
     let keys = match consumer {
         Consumer::Queue(queue) => {
             require_topics(&app, &caller, &queue).await?;
@@ -49,9 +49,9 @@ pub(crate) async fn list_queue_keys(
                 .await?
         }
     };
-    let (room, mut out) = (desk.take(ROOM).await?, Vec::new());
+    let (room, mut out) = (budget.take(ROOM).await?, Vec::new());
     put(&mut out, &keys);
-    Ok(json_response(desk.hand_out(room, out.into())?.into()))
+    Ok(json_response(budget.hand_out(room, out.into())?.into()))
 }
 
 async fn set_paused(
@@ -59,7 +59,7 @@ async fn set_paused(
     caller: &Caller,
     queue: &GroupName,
     is_paused: bool,
-) -> Result<axum::Json<QueueDetails>, ApiError> {
+) -> Result<axum::Json<Queue>, ApiError> {
     require_topics(app, caller, queue).await?;
     app.queues.set_paused(queue, is_paused).await?;
     details(app, queue).await.map(axum::Json)
@@ -76,7 +76,7 @@ pub(crate) async fn pause_queue(
     Group(queue): Group,
     caller: Caller,
     _: AllKeys,
-) -> Result<axum::Json<QueueDetails>, ApiError> {
+) -> Result<axum::Json<Queue>, ApiError> {
     set_paused(&app, &caller, &queue, true).await
 }
 
@@ -91,6 +91,6 @@ pub(crate) async fn resume_queue(
     Group(queue): Group,
     caller: Caller,
     _: AllKeys,
-) -> Result<axum::Json<QueueDetails>, ApiError> {
+) -> Result<axum::Json<Queue>, ApiError> {
     set_paused(&app, &caller, &queue, false).await
 }

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use axum::body::Body;
 use axum::http::Method;
 use axum::http::header::{self, HeaderMap, HeaderValue};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use bytes::Bytes;
-use futures_util::stream::unfold;
+use futures_util::stream::{self, StreamExt, unfold};
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -22,11 +22,11 @@ use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::body::flowing;
 use crate::codec::decoded::{decode_polled, turn_for};
-use crate::conn::response_budget::Desk;
+use crate::conn::pages::problem_event;
+use crate::conn::response_budget::ResponseBudget;
 use crate::conn::tcp_acks::Ends;
 use crate::error::ApiError;
 use crate::extract::{Group, Params, no_page};
-use crate::warnings::{AUTO_COMMIT, Warning};
 use pilgrimage_api::v1::SSE;
 use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::{Admitted, GroupError, Place, Poll, Polled};
@@ -45,9 +45,9 @@ pub(crate) struct EventParams {
     /// Start position in partitions for which the group has no offset: `earliest` (the default), `latest`,
     /// or `timestamp:T`.
     start: Option<String>,
-    /// `auto` (the default) commits records three seconds after delivery, so a client that crashes loses those that
-    /// it has not processed. With `manual` the client commits, using the member and generation of the last `assignment`
-    /// event. Without this parameter, the stream starts with a warning in a comment.
+    /// By default, the node commits only what `Last-Event-ID` confirms. With `manual`, it does not commit that either.
+    /// With `auto`, it commits each record three seconds after delivery, so a client that crashes loses those that it
+    /// has not processed.
     commit: Option<Commit>,
     /// Returns keys and values in the schema registry's wire format as JSON, and adds `key_schema_id` and
     /// `schema_id` to their records.
@@ -86,18 +86,17 @@ const NAMED: usize = 256;
 const BUFFERED: u64 = 64 * 1024;
 /// Who has not answered so often in a row is gone: after 6 seconds where answers take milliseconds.
 const SILENT: u32 = 5;
+/// How many partitions are committed at once, after a commit of all was refused.
+const CONCURRENT_COMMITS: usize = 16;
 /// How often a stream with nothing to say says so.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
 /// Consumes as a group member, as an endless stream of server-sent events (`text/event-stream`).
 ///
 /// Every assignment starts with an `assignment` event. Each record is an event whose `id` holds the
-/// member's positions. A client that reconnects with `Last-Event-ID`, as browsers do automatically,
-/// continues right after it, regardless of commits in between. A record that has reached the client's
-/// system is committed three seconds after it was sent if the connection is still open, so the last records
-/// of a client that never returns are redelivered to the next member. To control commits, poll, or use
-/// `commit=manual`: uncommitted records are then redelivered to the next member, and records that others
-/// committed while the member was expired are not.
+/// member's positions. A client that reconnects with `Last-Event-ID` within 15 seconds, as browsers do
+/// automatically, continues right after that event, and thereby commits it. The client can also commit at any time,
+/// with the member and generation of the last `assignment` event. Uncommitted records are redelivered to the next member.
 ///
 /// In place of 408, 429 or 5xx, a browser gets 200 and one `problem` event, so that `EventSource` reconnects.
 #[utoipa::path(get, path = "/v1/groups/{group}/events", tag = "Groups",
@@ -110,7 +109,7 @@ pub(crate) async fn group_events(
     Group(group): Group,
     caller: Caller,
     Params(params): Params<EventParams>,
-    desk: Desk,
+    budget: ResponseBudget,
     method: Method,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
@@ -139,12 +138,11 @@ pub(crate) async fn group_events(
     let (lives, member_lives) = watch::channel(None);
     app.groups.keep_alive(&group, SESSION / 3, member_lives);
     let mut events = Events {
-        commits: params.commit != Some(Commit::Manual),
-        warning: params.commit.is_none().then_some(AUTO_COMMIT),
+        commits: params.commit == Some(Commit::Auto),
         decodes: params.decode,
         features: app.features.clone(),
         stop: app.shared.stop.clone(),
-        line: Line::new(app, desk, caller.ends()),
+        line: Line::new(app, budget, caller.ends()),
         caller,
         group,
         poll,
@@ -155,7 +153,7 @@ pub(crate) async fn group_events(
         parting: None,
         again: Vec::new(),
     };
-    events.resume();
+    events.resume(params.commit != Some(Commit::Manual));
     // What is wrong from the start is an answer of its own.
     let first = events.next(Duration::ZERO).await?;
     let body = unfold((Some(events), Some(first)), |(events, first)| async {
@@ -167,13 +165,12 @@ pub(crate) async fn group_events(
             Ok(chunk) if chunk.is_empty() => None,
             Ok(chunk) => Some((Ok(chunk), (Some(events), None))),
             Err(error) => {
-                let event = [&b"event: problem\ndata: "[..], &error.to_json(), b"\n\n"].concat();
+                let event = problem_event(&error.to_json());
                 Some((Ok(Bytes::from(event)), (None, None)))
             }
         }
     });
-    let warning = Warning::when(params.commit.is_none(), AUTO_COMMIT);
-    Ok((warning, events_of(flowing(body))).into_response())
+    Ok(events_of(flowing(body)))
 }
 
 fn events_of(body: Body) -> Response {
@@ -188,7 +185,7 @@ fn events_of(body: Body) -> Response {
 /// The way to the client. Bytes are those of events, without what HTTP puts around them.
 struct Line {
     app: AdmittedApp,
-    desk: Desk,
+    budget: ResponseBudget,
     ends: Ends,
     /// The system tells of it.
     is_known: bool,
@@ -222,10 +219,10 @@ impl Drop for Chunk {
 }
 
 impl Line {
-    fn new(app: AdmittedApp, desk: Desk, ends: Ends) -> Self {
+    fn new(app: AdmittedApp, budget: ResponseBudget, ends: Ends) -> Self {
         Self {
             app,
-            desk,
+            budget,
             ends,
             is_known: false,
             sent: 0,
@@ -237,7 +234,7 @@ impl Line {
 
     async fn send(&mut self, read: Share, bytes: Vec<u8>) -> Result<Bytes, ApiError> {
         self.sent += bytes.len() as u64;
-        let mut pieces = self.desk.hand_over(read, vec![bytes.into()]).await?;
+        let mut pieces = self.budget.hand_over(read, vec![bytes.into()]).await?;
         let written = self.written.clone();
         let bytes = pieces.pop().unwrap_or_default();
         Ok(Bytes::from_owner(Chunk { bytes, written }))
@@ -270,8 +267,6 @@ impl Line {
 }
 
 struct Events {
-    /// Sent once as a comment, because people who try the stream do not see its headers.
-    warning: Option<&'static str>,
     /// Whether what has arrived is committed here, and not by the client.
     commits: bool,
     decodes: bool,
@@ -303,11 +298,11 @@ fn is_among(place: &Place, places: &[Place]) -> bool {
 type Sent = (Instant, u64, Vec<Place>);
 
 impl Events {
-    /// Goes on as the member that the client says it was.
-    fn resume(&mut self) {
+    /// Goes on as the member that the client says it was, and with `confirms` commits what it has had.
+    fn resume(&mut self, confirms: bool) {
         if let Some((member, generation)) = self.cursor.member {
             (self.poll.member, self.poll.generation) = (member, generation);
-            if self.commits {
+            if confirms {
                 self.poll.commit = self.cursor.places();
             }
             self.poll.position = self.cursor.places();
@@ -342,7 +337,7 @@ impl Events {
                         (self.poll.generation, self.poll.position) = (polled.generation, position);
                     }
                 },
-                Err(error) => self.mend(error)?,
+                Err(error) => self.mend(error).await?,
             }
         };
         self.caller
@@ -483,7 +478,7 @@ impl Events {
     }
 
     /// Joins anew if the group has given the member up, and leaves what others have by now to them.
-    fn mend(&mut self, error: GroupError) -> Result<(), ApiError> {
+    async fn mend(&mut self, error: GroupError) -> Result<(), ApiError> {
         match error.code() {
             Code::UnknownMember | Code::GroupNotFound => {
                 self.poll.member = Poll::join(&[])?.member;
@@ -497,7 +492,18 @@ impl Events {
             | Code::TopicNotFound
             | Code::PartitionNotFound
             | Code::OffsetOutOfRange
-                if !(self.poll.commit.is_empty() && self.poll.position.is_empty()) => {}
+                if !(self.poll.commit.is_empty() && self.poll.position.is_empty()) =>
+            {
+                // One partition that was reassigned or reset must not make the others repeat their records.
+                let (groups, group) = (&self.features.groups, &self.group);
+                let member = Some((self.poll.member, self.poll.generation));
+                let commit = |place: Place| async move {
+                    let _ = groups.commit(group, member, &[place]).await;
+                };
+                stream::iter(std::mem::take(&mut self.poll.commit))
+                    .for_each_concurrent(CONCURRENT_COMMITS, commit)
+                    .await;
+            }
             _ => return Err(error.into()),
         }
         self.poll.commit.clear();
@@ -509,9 +515,6 @@ impl Events {
 
     fn write(&mut self, polled: &Polled, decoded: &[Decoded]) -> Result<Vec<u8>, ApiError> {
         let mut out = Vec::new();
-        if let Some(warning) = self.warning.take() {
-            out.extend_from_slice(format!(": warning: {warning}\n").as_bytes());
-        }
         if self.generation != Some(polled.generation) {
             // Tells a browser at once that it is connected, and how soon to connect again.
             out.extend_from_slice(b"retry: 1000\nevent: assignment\ndata: ");

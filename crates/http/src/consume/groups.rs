@@ -8,7 +8,6 @@ use axum::http::{Response, StatusCode};
 use bytes::Bytes;
 use serde::Deserialize;
 use utoipa::IntoParams;
-use uuid::Uuid;
 
 use super::params::PollParams;
 use crate::AdmittedApp;
@@ -16,13 +15,14 @@ use crate::auth::caller::Caller;
 use crate::codec::accept::prefers_to_json;
 use crate::codec::decoded::{DecodeParams, batches_are_not_decoded, decode_polled, turn_for};
 use crate::codec::native_batches::native;
-use crate::conn::response_budget::Desk;
+use crate::conn::response_budget::ResponseBudget;
+use crate::dry_run::Step;
 use crate::error::ApiError;
 use crate::extract::{Group, Json, Params, duration, page_limit, wait, within};
 use crate::fetch::position::From;
 use crate::schemas::{Binary, ValuesHeader};
 use pilgrimage_api::v1::{
-    self, AssignedTopic, BATCHES, CommitRequest, GroupList, GroupMember, GroupOffset,
+    self, AssignedTopic, BATCHES, CommitRequest, DryRunAction, GroupList, GroupMember, GroupOffset,
     GroupPosition, GroupState, GroupSummary, HEADER_MEMBERSHIP, LeaveRequest, Membership,
     PollRequest, Problem, SkippedRecords,
 };
@@ -100,8 +100,7 @@ fn poll_of(
         return Err(ApiError::invalid("session_timeout must be at least 1s"));
     }
     let topics = (!request.topics.is_empty()).then(|| request.topics.clone());
-    let (member, generation) =
-        known.unwrap_or_else(|| (MemberId(Uuid::new_v4().as_u64_pair().0), 0));
+    let (member, generation) = known.unwrap_or_else(|| (MemberId(rand::random()), 0));
     Ok(Poll {
         unpacks: true,
         member,
@@ -164,7 +163,7 @@ pub(crate) async fn poll(
     Group(group): Group,
     caller: Caller,
     headers: HeaderMap,
-    desk: Desk,
+    budget: ResponseBudget,
     Params(params): Params<DecodeParams>,
     Params(options): Params<PollParams>,
     Json(mut request): Json<PollRequest>,
@@ -226,7 +225,7 @@ pub(crate) async fn poll(
         let bytes: usize = pieces.iter().map(Bytes::len).sum();
         headers.insert(header::CONTENT_LENGTH, bytes.into());
     }
-    let body = match desk.body(read, pieces).await {
+    let body = match budget.body(read, pieces).await {
         Ok(body) => body,
         Err(error) if poll.generation == 0 && poll.commit.is_empty() && poll.instance.is_none() => {
             // Whoever asks again may do so as somebody else.
@@ -544,6 +543,8 @@ pub(crate) fn offset_of(at: &PartitionOffset) -> GroupOffset {
 pub(crate) struct ForgetParams {
     /// Delete only the offsets in this topic; absent = delete the group.
     topic: Option<String>,
+    /// The `preview` of a dry run. The request gets 409 if it would now give up more.
+    if_preview: Option<String>,
 }
 
 /// Deletes a group without members, or its offsets in one topic.
@@ -555,9 +556,13 @@ pub(crate) struct ForgetParams {
     ))]
 pub(crate) async fn delete_group(
     app: AdmittedApp,
+    caller: Caller,
     Group(group): Group,
     Params(params): Params<ForgetParams>,
 ) -> Result<StatusCode, ApiError> {
+    let body = serde_json::json!({"topic": params.topic}).to_string();
+    let step = Step::new(DryRunAction::Delete, "group", group.as_str()).with(body.as_bytes());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let topic = params.topic.map(TopicName::try_from).transpose()?;
     app.groups.delete_group(&group, topic.as_ref()).await?;
     Ok(StatusCode::NO_CONTENT)

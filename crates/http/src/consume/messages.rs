@@ -15,18 +15,16 @@ use utoipa_axum::router::UtoipaMethodRouter;
 use super::queues::{ROOM, json_response};
 use crate::auth::caller::Caller;
 use crate::codec::query;
-use crate::conn::response_budget::Desk;
+use crate::conn::response_budget::ResponseBudget;
 use crate::error::ApiError;
 use crate::extract::{Json, Params, number_param, page_limit, path_param, plain_number, within};
 use crate::router::operations;
 use crate::schemas::ValuesHeader;
 use crate::subscriptions::Name;
 use crate::{AdmittedApp, App};
-use pilgrimage_api::v1::{
-    ChosenLetters, DelayedMessages, Discarded, DiscardedFields, Problem, Redriven,
-};
-use pilgrimage_broker::released::{GroupError, TopicError};
+use pilgrimage_api::v1::{ChosenLetters, DelayedMessages, Discarded, Problem, Redriven};
 use pilgrimage_broker::{Authenticated, MessageError, QueueMessages};
+use pilgrimage_broker::{GroupError, TopicError};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{Code, GroupName, Offset, Partition, TopicName};
 use pilgrimage_render::Decoded;
@@ -187,7 +185,7 @@ pub(crate) async fn list_delayed(
     uri: Uri,
     headers: HeaderMap,
     caller: Caller,
-    desk: Desk,
+    budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
     let subscription = match &consumer {
         Consumer::Subscription(name) => Some(name.clone()),
@@ -198,7 +196,7 @@ pub(crate) async fn list_delayed(
     let token = params.page_token.as_deref();
     let from = token.map(|token| page_start(token).ok_or_else(invalid));
     let (from, limit) = (from.transpose()?, page_limit(params.limit)?);
-    let mut room = desk.take(ROOM).await?;
+    let mut room = budget.take(ROOM).await?;
     let page = match params.key.and_then(|_| query::bytes(&uri, "key")) {
         Some(key) => {
             room.run(messages.delayed_with_key(&key, from, limit))
@@ -239,7 +237,7 @@ pub(crate) async fn list_delayed(
         put(&mut out, &format!("{topic}/{partition}/{offset}"));
     }
     out.push(b'}');
-    Ok(json_response(desk.hand_out(room, out.into())?.into()))
+    Ok(json_response(budget.hand_out(room, out.into())?.into()))
 }
 
 /// Cancels a waiting or delayed message, for this queue only. Its record stays in the topic.
@@ -305,6 +303,8 @@ pub(crate) async fn redrive_letters(
         }
         redriven => Ok(axum::Json(Redriven {
             redriven: redriven?,
+            more: false,
+            until: None,
         })),
     }
 }
@@ -325,5 +325,5 @@ pub(crate) async fn discard_letters(
 ) -> Result<axum::Json<Discarded>, ApiError> {
     let (messages, _) = consumer.open(&app, &caller, Purpose::ChangeLetters).await?;
     let discarded = messages.discard(&letters(&chosen)?).await?;
-    Ok(axum::Json(DiscardedFields { discarded }.into()))
+    Ok(axum::Json(Discarded { discarded }))
 }

@@ -2,7 +2,7 @@
 
 pub(super) mod actions;
 pub(super) mod all_keys;
-mod completions;
+pub(crate) mod completions;
 mod event_id;
 pub(super) mod exchange;
 pub(super) mod fairness;

@@ -6,10 +6,13 @@ use axum::response::IntoResponse;
 use super::groups::offset_of;
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
+use crate::dry_run::{PreviewParams, Step};
 use crate::error::ApiError;
-use crate::extract::{Group, Json, cut};
+use crate::extract::{Group, Json, Params, cut};
 use crate::fetch::position::From;
-use pilgrimage_api::v1::{GroupOffsets, OffsetMoved, Problem, ResetRequest, ResetResult};
+use pilgrimage_api::v1::{
+    DryRunAction, GroupOffsets, OffsetMoved, Problem, ResetRequest, ResetResult,
+};
 use pilgrimage_broker::{From as Begin, OffsetReset, PartitionOffset, ResetOffsets};
 use pilgrimage_core::record::Fingerprint;
 use pilgrimage_core::types::{Code, Partition, TopicName};
@@ -65,6 +68,7 @@ pub(crate) async fn get_offsets(
     params(
         ("group" = String, Path, description = "Name of the group"),
         ("if-match" = Option<String>, Header, description = "The `etag` of the offsets as they were read"),
+        PreviewParams,
     ),
     request_body(content = ResetRequest),
     responses(
@@ -74,11 +78,15 @@ pub(crate) async fn get_offsets(
     ))]
 pub(crate) async fn reset_offsets(
     app: AdmittedApp,
+    Params(params): Params<PreviewParams>,
     Group(group): Group,
     caller: Caller,
     headers: HeaderMap,
     Json(request): Json<ResetRequest>,
 ) -> Result<axum::Json<ResetResult>, ApiError> {
+    let body = serde_json::json!(request).to_string();
+    let step = Step::new(DryRunAction::Reset, "group", group.as_str()).with(body.as_bytes());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let reset = wanted(&request, &app)?;
     if let Some(user) = caller.user() {
         user.authorize_group_reset(&group, &reset).await?;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::{FromRequest, Request};
 use axum::http::header::{self, HeaderMap, HeaderValue};
@@ -12,9 +13,9 @@ use bytes::Bytes;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::actions::{Actions, actions, snooze};
+use super::actions::{actions, snooze, snoozes, take_traced};
 use super::completions::Completions;
-use super::exchange::{AcquireBody, Settled, acknowledged, head};
+use super::exchange::{acknowledged, explain, head, job_terms};
 use super::groups::{PageParams, default_topic, known, start, visible};
 use super::offsets::{result, wanted};
 use super::params::AcquireParams;
@@ -23,7 +24,9 @@ use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::decoded::{DecodeParams, decoded_list};
 use crate::codec::{query, settings};
-use crate::conn::response_budget::Desk;
+use crate::conditions::YetToBeCreated;
+use crate::conn::response_budget::ResponseBudget;
+use crate::dry_run::{ChangeParams, PreviewParams, Step};
 use crate::error::{ApiError, in_field};
 use crate::extract::{
     DeleteParams, Group, Json, OptionalJson, Params, duration, json_body, wait, within,
@@ -32,15 +35,13 @@ use crate::jobs::level_header;
 use crate::schemas::ValuesHeader;
 use crate::warnings::{TIMEOUT_IN_QUERY, Warning};
 use pilgrimage_api::v1::{
-    self, AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, DeadLetters, Problem,
-    QueueConfigPatch, QueueCounts, QueueDetails, QueueDetailsFields, QueueExitsFields,
-    QueueItemFields, QueueItems, QueueItemsFields, QueueList, QueuePartition, QueuePatch,
-    QueueSettings, QueueSummary, RedriveOutcome, RedriveOutcomeFields, RedriveRequest, Redriven,
-    ResetRequest, ResetResult,
+    self, AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, DeadLetters, DryRunAction,
+    Problem, QueueCounts, QueueExits, QueueList, QueuePartition, QueuePatch, QueueSettings,
+    QueueSummary, RedriveRequest, Redriven, ResetRequest, ResetResult,
 };
+use pilgrimage_broker::dead_letters::{Portion, RedrivenPortion};
 use pilgrimage_broker::{
-    Acquire, Authenticated, GroupError, ListedQueue, Message, QueueChange, QueueDescription,
-    TopicError,
+    Acquire, Authenticated, GroupError, ListedQueue, Message, QueueChange, TopicError,
 };
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{Code, GroupName, TopicName, limits};
@@ -98,28 +99,32 @@ fn patched(mut settings: Settings, patch: &QueuePatch) -> Result<Settings, ApiEr
 
 /// Creates a queue or changes its settings; omitted settings keep their values.
 #[utoipa::path(put, path = "/v1/queues/{group}", tag = "Queues",
-    params(("group" = String, Path, description = "Name of the queue")),
+    params(("group" = String, Path, description = "Name of the queue"), ChangeParams),
     request_body(content = QueuePatch, description = "Optional"),
     responses(
         (status = 200, description = "The queue has these settings now", body = v1::Queue),
         (status = 201, description = "The queue is created", body = v1::Queue),
-        (status = 409, description = "The name belongs to a consumer group", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The name belongs to a consumer group, or the change leaves unfinished messages or pending letters behind and `force` is not set", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn put_queue(
     app: AdmittedApp,
+    Params(params): Params<ChangeParams>,
     Group(queue): Group,
     caller: Caller,
     request: Request,
-) -> Result<(StatusCode, Described), ApiError> {
+) -> Result<(StatusCode, axum::Json<v1::Queue>), ApiError> {
     let body = json_body(request, &app.shared).await?;
-    let patch = settings::queue_patch(body.as_deref().unwrap_or(b"{}"))?;
+    let body = body.as_deref().unwrap_or(b"{}");
+    let patch = settings::queue_patch(body)?;
+    let step = Step::new(DryRunAction::Put, "queue", queue.as_str()).with(body);
+    step.check_preview(&app, &caller, params.if_preview).await?;
     for _ in 0..PUT_ATTEMPTS {
-        let status = match try_put(&app, &queue, &caller, &patch).await? {
+        let status = match try_put(&app, &queue, &caller, &patch, params.force).await? {
             Some(true) => StatusCode::CREATED,
             Some(false) => StatusCode::OK,
             None => continue,
         };
-        return Ok((status, described(&app, &queue).await?));
+        return Ok((status, axum::Json(details(&app, &queue).await?)));
     }
     Err(ApiError::new(
         Code::Overloaded,
@@ -135,9 +140,12 @@ pub(crate) async fn authorized_change(
     app: &AdmittedApp,
     queue: &GroupName,
     caller: &Caller,
-    patch: &QueueConfigPatch,
+    patch: &QueuePatch,
 ) -> Result<(Option<Settings>, QueueChange, ReminderTopics), ApiError> {
-    let (stored, was_latest) = match app.queues.config_state(queue).await? {
+    let state = app.queues.config_state(queue).await?;
+    let is_provisional = state.as_ref().is_some_and(|it| it.is_provisional);
+    let (stored, was_latest) = match state {
+        Some(state) if is_provisional => (Some(state.config.settings), false),
         Some(state) => {
             caller
                 .require(Operation::Alter, Resource::Group(queue.clone()))
@@ -146,14 +154,22 @@ pub(crate) async fn authorized_change(
         }
         None => (None, false),
     };
-    let before = stored.clone().map_or_else(|| defaults(queue), Ok)?;
+    let before = match stored.clone() {
+        Some(submitted) if is_provisional => {
+            let mut settings = defaults(queue)?;
+            settings.topics.extend(submitted.topics);
+            settings
+        }
+        Some(settings) => settings,
+        None => defaults(queue)?,
+    };
     let known = was_latest.then(|| before.topics.clone());
     let limit = before.max_deliveries;
-    let mut settings = patched(before, &patch.settings)?;
+    let mut settings = patched(before, patch)?;
     // A queue of SQS has no dead-letter topic only because it has no limit. A limit alone must not drop messages.
     if settings.max_deliveries != limit
         && limit == pilgrimage_core::types::limits::QUEUE_DELIVERIES_UNLIMITED
-        && patch.settings.dead_letter.is_none()
+        && patch.dead_letter.is_none()
         && settings.dead_letter.is_none()
         && TopicName::try_from(queue.as_str()).is_ok_and(|it| app.topics.sqs().has_profile(&it))
     {
@@ -172,24 +188,22 @@ async fn try_put(
     app: &AdmittedApp,
     queue: &GroupName,
     caller: &Caller,
-    patch: &QueueConfigPatch,
+    patch: &QueuePatch,
+    force: bool,
 ) -> Result<Option<bool>, ApiError> {
     let (stored, change, reminders) = authorized_change(app, queue, caller, patch).await?;
-    let start = start(patch.settings.start.as_deref(), app)?;
+    let start = start(patch.start.as_deref(), app)?;
+    if stored.is_some() && !force {
+        app.dead_letters
+            .check_nothing_left(queue, &change.settings)
+            .await?;
+    }
     let put = app.queues.put_queue_over(queue, stored, change, start);
     let is_new = put.await?;
     if is_new.is_some() {
         reminders.mark(app, caller).await?;
     }
     Ok(is_new)
-}
-
-type Described = (Warning, axum::Json<QueueDetails>);
-
-async fn described(app: &AdmittedApp, queue: &GroupName) -> Result<Described, ApiError> {
-    let details = details(app, queue).await?;
-    let warning = Warning::of_sources(app, &details.queue.settings.topics, details.latest_per_key);
-    Ok((warning, axum::Json(details)))
 }
 
 fn counts(at: &pilgrimage_broker::QueuePartition) -> QueueCounts {
@@ -217,49 +231,8 @@ pub(crate) fn counts_of(queue: &ListedQueue) -> QueueCounts {
     sum(queue.partitions.iter().map(counts))
 }
 
-pub(super) async fn details(app: &AdmittedApp, name: &GroupName) -> Result<QueueDetails, ApiError> {
+pub(super) async fn details(app: &AdmittedApp, name: &GroupName) -> Result<v1::Queue, ApiError> {
     let described = app.queues.describe_queue(name).await?;
-    let queue = wire(name, &described);
-    let (exits, uncopied) = app.queues.exits(name).await?.unzip();
-    let exits = exits.map(|it| QueueExitsFields {
-        dead_lettered: (queue.counts.dead + it.dead).saturating_sub(it.dropped),
-        dropped: it.dropped,
-        cancelled: it.cancelled,
-        replaced: it.replaced,
-        skipped: it.skipped,
-        expired: queue.counts.expired + it.expired,
-        purged: it.purged,
-        detached: it.detached,
-    });
-    let (latest_per_key, warning) = app.queues.queue_details(name).await?;
-    let controls = app.queues.controls(name).await?;
-    Ok(QueueDetailsFields {
-        queue,
-        latest_per_key,
-        fair: controls.fair,
-        key_concurrency: controls.key_concurrency,
-        key_rate: controls.key_rate,
-        concurrency: controls.concurrency,
-        rate: controls.rate,
-        urgent: controls.urgent,
-        paused: controls.paused,
-        warning,
-        dying: described
-            .partitions
-            .iter()
-            .map(|at| at.standing.counts.dying)
-            .sum(),
-        dead_letter_error: uncopied.and_then(|it| it.error),
-        exits: exits.map(Into::into),
-        oldest_lock_ms: app
-            .consumers
-            .oldest_lock(name, &described.partitions)
-            .await?,
-    }
-    .into())
-}
-
-fn wire(queue: &GroupName, described: &QueueDescription) -> v1::Queue {
     let settings = &described.settings;
     let partitions = described.partitions.iter().map(|at| QueuePartition {
         topic: at.topic.to_string(),
@@ -268,8 +241,22 @@ fn wire(queue: &GroupName, described: &QueueDescription) -> v1::Queue {
         counts: counts(at),
     });
     let partitions: Vec<QueuePartition> = partitions.collect();
-    v1::Queue {
-        queue: queue.to_string(),
+    let total = sum(partitions.iter().map(|at| at.counts));
+    let (exits, uncopied) = app.queues.exits(name).await?;
+    let exits = QueueExits {
+        dead_lettered: (total.dead + exits.dead).saturating_sub(exits.dropped),
+        dropped: exits.dropped,
+        cancelled: exits.cancelled,
+        replaced: exits.replaced,
+        skipped: exits.skipped,
+        expired: total.expired + exits.expired,
+        purged: exits.purged,
+        detached: exits.detached,
+    };
+    let (latest_per_key, warning) = app.queues.queue_details(name).await?;
+    let controls = app.queues.controls(name).await?;
+    Ok(v1::Queue {
+        queue: name.to_string(),
         settings: QueueSettings {
             topics: settings.topics.iter().map(TopicName::to_string).collect(),
             lock_ms: settings.lock_ms,
@@ -281,9 +268,30 @@ fn wire(queue: &GroupName, described: &QueueDescription) -> v1::Queue {
             max_in_flight: settings.max_in_flight,
             keep_unfinished: settings.keep_unfinished,
         },
-        counts: sum(partitions.iter().map(|at| at.counts)),
+        counts: total,
         partitions,
-    }
+        latest_per_key,
+        fair: controls.fair,
+        key_concurrency: controls.key_concurrency,
+        key_rate: controls.key_rate,
+        concurrency: controls.concurrency,
+        rate: controls.rate,
+        urgent: controls.urgent,
+        paused: controls.paused,
+        provisional: app.queues.is_provisional(name).await?,
+        warning,
+        dying: described
+            .partitions
+            .iter()
+            .map(|at| at.standing.counts.dying)
+            .sum(),
+        dead_letter_error: uncopied.error,
+        exits: Some(exits),
+        oldest_lock_ms: app
+            .consumers
+            .oldest_lock(name, &described.partitions)
+            .await?,
+    })
 }
 
 /// Describes a queue: its settings and message counts.
@@ -292,11 +300,10 @@ fn wire(queue: &GroupName, described: &QueueDescription) -> v1::Queue {
     responses(
         (status = 200, body = v1::Queue),
     ))]
-pub(crate) async fn get_queue(
-    app: AdmittedApp,
-    Group(queue): Group,
-) -> Result<Described, ApiError> {
-    described(&app, &queue).await
+pub(crate) async fn get_queue(app: AdmittedApp, Group(queue): Group) -> Result<Response, ApiError> {
+    let described = details(&app, &queue).await?;
+    let mark = described.provisional.then_some(Extension(YetToBeCreated));
+    Ok((mark, axum::Json(described)).into_response())
 }
 
 /// Lists queues by name, page by page.
@@ -307,7 +314,7 @@ pub(crate) async fn list_queues(
     app: AdmittedApp,
     caller: Caller,
     Params(params): Params<PageParams>,
-) -> Result<axum::Json<QueueItems>, ApiError> {
+) -> Result<axum::Json<QueueList>, ApiError> {
     let features = &app.features;
     let list = |page| async move { features.consumers.queues(&page).await };
     let listed = visible(&caller, params.page()?, list, |queue| &queue.name).await;
@@ -315,23 +322,22 @@ pub(crate) async fn list_queues(
     let last = listed.all.last().filter(|_| listed.more);
     let next_page_token = last.map(|last| last.name.to_string());
     let (queues, missing) = known(listed)?;
-    let queues = queues.into_iter().map(|queue| QueueItemFields {
-        summary: QueueSummary {
-            queue: queue.name.to_string(),
-            counts: counts_of(&queue),
-        },
+    let queues = queues.into_iter().map(|queue| QueueSummary {
+        queue: queue.name.to_string(),
+        counts: counts_of(&queue),
         paused: paused.all.binary_search(&queue.name).is_ok(),
     });
-    Ok(axum::Json(QueueItems::from(QueueItemsFields {
-        queues: queues.map(Into::into).collect(),
+    Ok(axum::Json(QueueList {
+        queues: queues.collect(),
         missing: missing.or_else(|| paused.missing.as_ref().map(ToString::to_string)),
         next_page_token,
-    })))
+    }))
 }
 
 /// Deletes a queue. Its topics and their messages are kept.
 ///
-/// A queue that `PUT` then creates starts over. One that an acquire creates delivers only what the deleted one had not finished.
+/// A queue that `PUT` then creates starts over. One that an acquire or a submission creates has the settings of the
+/// deleted one, and delivers only what that had not finished.
 #[utoipa::path(delete, path = "/v1/queues/{group}", tag = "Queues",
     params(("group" = String, Path, description = "Name of the queue"), DeleteParams),
     responses(
@@ -339,9 +345,12 @@ pub(crate) async fn list_queues(
     ))]
 pub(crate) async fn delete_queue(
     app: AdmittedApp,
+    caller: Caller,
     Group(queue): Group,
     Params(params): Params<DeleteParams>,
 ) -> Result<StatusCode, ApiError> {
+    let step = Step::new(DryRunAction::Delete, "queue", queue.as_str());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     app.queues.delete_queue_with(&queue, params.force).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -367,19 +376,16 @@ pub(crate) async fn acquire(
     caller: Caller,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let (desk, layout) = (
-        Desk::new(&app.shared, caller.peer()),
+    let (budget, layout) = (
+        ResponseBudget::new(&app.shared, caller.peer()),
         Layout::of_page(request.headers()),
     );
     let params: DecodeParams = query::parse(request.uri())?;
     let options: AcquireParams = query::parse(request.uri())?;
-    let OptionalJson(body) =
-        OptionalJson::<AcquireBody>::from_request(request, &app.shared).await?;
-    let mut terms = body.job_terms()?;
-    if terms.is_some() {
-        app.jobs.require_history("timeout or last_attempts").await?;
-    }
-    let (mut request, mut carried) = body.split();
+    let OptionalJson(mut request) =
+        OptionalJson::<AcquireRequest>::from_request(request, &app.shared).await?;
+    let mut terms = job_terms(&request)?;
+    let mut carried = request.acknowledge.take();
     let ignored = Warning::when(options.timeout.is_some(), TIMEOUT_IN_QUERY);
     options.add_to(&mut request)?;
     default_topic(&queue)?;
@@ -408,18 +414,22 @@ pub(crate) async fn acquire(
             .unwrap_or_default(),
         make: None,
     };
-    let (snoozes, actions) = match &carried {
+    let (snoozes, mut actions) = match &carried {
         Some(carried) => (
-            carried.snoozes()?,
+            snoozes(carried)?,
             bounded_actions(&app, &caller, &queue, carried).await?,
         ),
         None => Default::default(),
     };
-    let tokens: Vec<Token> = actions.iter().map(|(token, _)| *token).collect();
     let results = carried.as_mut().map(|it| std::mem::take(&mut it.complete));
+    let traced = carried
+        .as_ref()
+        .map(|it| take_traced(it, &app, &mut actions));
+    let traced = traced.unwrap_or_default();
+    let tokens: Vec<Token> = actions.iter().map(|(token, _)| *token).collect();
     let mut completions =
         Completions::authorize(&app, &caller, &queue, results.unwrap_or_default()).await?;
-    let is_plain = tokens.is_empty() && completions.is_empty();
+    let is_plain = tokens.is_empty() && traced.is_empty() && completions.is_empty();
     // With acknowledgements, it creates no queue and needs the same rights as they do.
     if is_plain && snoozes.is_empty() {
         let mut settings = Settings::of(&queue);
@@ -433,8 +443,9 @@ pub(crate) async fn acquire(
         }
     }
     // Once messages are locked it is too late to turn their client away: they would count as tried.
-    desk.await_room(ROOM).await?;
+    budget.await_room(ROOM).await?;
     let mut others = snooze(&app, &queue, snoozes).await?;
+    others.reject(&app, &queue, &traced).await?;
     others.warning.0 = others.warning.0.or(ignored.0);
     if others.results.iter().any(Result::is_err) || !completions.refused.is_empty() {
         acquire.wait = Duration::ZERO;
@@ -472,8 +483,7 @@ pub(crate) async fn acquire(
     let mut settled = None;
     if let Some(carried) = carried {
         let acknowledged = acknowledged(&tokens, &exchanged.results, &others);
-        settled =
-            Some(Settled::new(&app, (&queue, &carried), acknowledged, completions.refused).await);
+        settled = Some(explain(&app, (&queue, &carried), acknowledged, completions.refused).await);
     }
     let (mut out, headers) = (
         head(settled, terms, acquire_error),
@@ -481,7 +491,7 @@ pub(crate) async fn acquire(
     );
     if params.decode && !messages.is_empty() {
         let list = decoded_list(
-            (app.features.clone(), desk, share),
+            (app.features.clone(), budget, share),
             out,
             messages,
             |message| (&message.topic, &message.record.record),
@@ -498,7 +508,7 @@ pub(crate) async fn acquire(
     out.extend_from_slice(b"]}");
     drop(messages);
     let out = Bytes::from(out);
-    let body = desk.body(share, vec![out.clone()]).await;
+    let body = budget.body(share, vec![out.clone()]).await;
     Ok((headers, json_response(body.unwrap_or_else(|_| out.into()))).into_response())
 }
 
@@ -539,28 +549,31 @@ pub(crate) async fn acknowledge(
     app: AdmittedApp,
     Group(queue): Group,
     caller: Caller,
-    Json(mut request): Json<Actions>,
-) -> Result<(Warning, axum::Json<Settled>), ApiError> {
-    let snoozes = request.snoozes()?;
-    let actions = bounded_actions(&app, &caller, &queue, &request).await?;
+    Json(mut request): Json<AcknowledgeRequest>,
+) -> Result<(Warning, axum::Json<Acknowledged>), ApiError> {
+    let snoozes = snoozes(&request)?;
+    let mut actions = bounded_actions(&app, &caller, &queue, &request).await?;
     if let Some(user) = caller.user() {
         user.authorize_acknowledge(&queue).await?;
     }
-    let tokens: Vec<Token> = actions.iter().map(|(token, _)| *token).collect();
     let results = std::mem::take(&mut request.complete);
+    let traced = take_traced(&request, &app, &mut actions);
+    let tokens: Vec<Token> = actions.iter().map(|(token, _)| *token).collect();
     let mut completions = Completions::authorize(&app, &caller, &queue, results).await?;
     let mut others = snooze(&app, &queue, snoozes).await?;
     if !completions.is_empty() {
         let completed = app.jobs.complete(&queue, completions.take()).await?;
         completions.on_completed(completed, &mut others);
     }
-    let has_others = !others.results.is_empty() || !completions.is_empty();
+    let has_others = !others.results.is_empty() || !completions.is_empty() || !traced.is_empty();
     let answers = match actions.is_empty() && has_others {
         true => Vec::new(),
         false => app.deliveries.acknowledge(&queue, actions).await?,
     };
+    // Last, because they may wait.
+    others.reject(&app, &queue, &traced).await?;
     let acknowledged = acknowledged(&tokens, &answers, &others);
-    let settled = Settled::new(&app, (&queue, &request), acknowledged, completions.refused).await;
+    let settled = explain(&app, (&queue, &request), acknowledged, completions.refused).await;
     Ok((others.warning, axum::Json(settled)))
 }
 
@@ -568,7 +581,7 @@ async fn bounded_actions(
     app: &AdmittedApp,
     caller: &Caller,
     queue: &GroupName,
-    request: &Actions,
+    request: &AcknowledgeRequest,
 ) -> Result<Vec<(Token, Action)>, ApiError> {
     // None is what a script has to say of an empty queue.
     within(
@@ -612,7 +625,7 @@ pub(crate) async fn dead_letters(
     uri: Uri,
     headers: HeaderMap,
     caller: Caller,
-    desk: Desk,
+    budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
     let limit = params.limit.unwrap_or(limits::READ_RECORDS_DEFAULT);
     let limit = within("limit", limit, limits::READ_RECORDS_MAX)?;
@@ -620,7 +633,7 @@ pub(crate) async fn dead_letters(
     caller
         .require_reads(Vec::from_iter(settings.dead_letter.clone()))
         .await?;
-    let mut room = desk.take(ROOM).await?;
+    let mut room = budget.take(ROOM).await?;
     let key = params.key.and_then(|_| query::bytes(&uri, "key"));
     let letters = app.dead_letters.list(&queue, key.as_deref(), limit);
     let letters = room.run(letters).await?;
@@ -633,7 +646,7 @@ pub(crate) async fn dead_letters(
     if let Some(topic) = topic.filter(|_| params.decode) {
         let letters = letters.into_iter().map(|letter| (topic.clone(), letter));
         let list = decoded_list(
-            (app.features.clone(), desk, room.read),
+            (app.features.clone(), budget, room.read),
             out,
             letters.collect::<Vec<_>>(),
             |(topic, (_, letter))| (topic, &letter.record),
@@ -650,15 +663,36 @@ pub(crate) async fn dead_letters(
         put_stored(&mut out, *partition, letter, &nothing, layout);
     }
     out.extend_from_slice(b"]}");
-    let list = desk.hand_out(room, out.into())?;
+    let list = budget.hand_out(room, out.into())?;
     Ok((warning, json_response(list.into())).into_response())
+}
+
+/// A header, because a node that does not know it must ignore it.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[allow(dead_code, reason = "describes the header that `portion` reads")]
+pub(crate) struct UntilHeader {
+    /// Divides a large redrive into requests of about two seconds. Send `now` first, and then the `until` of each
+    /// response, with `max` lowered by `redriven`, until a response has none. Letters that arrive meanwhile are left.
+    #[param(rename = "Pilgrimage-Until", nullable = false)]
+    until: Option<String>,
+}
+
+pub(crate) fn portion(headers: &HeaderMap) -> Result<Portion, ApiError> {
+    let Some(until) = headers.get(v1::HEADER_UNTIL) else {
+        return Ok(Portion::Whole);
+    };
+    let portion = until.to_str().ok().and_then(|it| it.parse().ok());
+    portion.ok_or_else(|| {
+        ApiError::invalid("Pilgrimage-Until must be `now`, or the `until` of the previous response")
+    })
 }
 
 /// Sends dead letters back to their source topics, each once.
 ///
 /// Only this queue delivers them again: other queues, subscriptions and groups skip them.
 #[utoipa::path(post, path = "/v1/queues/{group}/redrive", tag = "Queues",
-    params(("group" = String, Path, description = "Name of the queue")),
+    params(("group" = String, Path, description = "Name of the queue"), UntilHeader),
     request_body(content = RedriveRequest, description = "Optional"),
     responses(
         (status = 200, body = Redriven),
@@ -666,13 +700,13 @@ pub(crate) async fn dead_letters(
 pub(crate) async fn redrive(
     app: AdmittedApp,
     Group(queue): Group,
+    headers: HeaderMap,
     caller: Caller,
     OptionalJson(request): OptionalJson<RedriveRequest>,
 ) -> Result<RedriveResponse, ApiError> {
-    let max = request.max.unwrap_or(REDRIVEN);
-    let mut own_topics = None;
+    let (max, portion) = (request.max.unwrap_or(REDRIVEN), portion(&headers)?);
+    let settings = app.queues.queue_settings(&queue).await?;
     if caller.user().is_some() {
-        let settings = app.queues.queue_settings(&queue).await?;
         caller
             .require_reads(Vec::from_iter(settings.dead_letter))
             .await?;
@@ -681,12 +715,14 @@ pub(crate) async fn redrive(
                 .require(Operation::Write, Resource::Topic(topic.clone()))
                 .await?;
         }
-        own_topics = Some(settings.topics);
     }
-    // A producer to the dead-letter topic can forge a letter that names any topic.
-    let may_write = |topic: &TopicName| own_topics.as_ref().is_none_or(|own| own.contains(topic));
+    // No worker would get a copy in another topic, and a producer to the dead-letter topic can forge a letter.
+    let may_write = |topic: &TopicName| settings.topics.contains(topic);
     let permit = Authenticated::redrive_permit(caller.user(), may_write);
-    let redriven = app.dead_letters.redrive(&queue, max, &permit).await;
+    let redriven = app
+        .dead_letters
+        .redrive(&queue, max, portion, &permit)
+        .await;
     if let Err(GroupError::Topic(TopicError::NotFound(topic))) = &redriven
         && !may_write(topic)
     {
@@ -698,26 +734,30 @@ pub(crate) async fn redrive(
     Ok(redrive_response(&app, &queue, redriven?).await)
 }
 
-pub(crate) type RedriveResponse = (Warning, axum::Json<RedriveOutcome>);
+pub(crate) type RedriveResponse = (Warning, axum::Json<Redriven>);
 
 pub(crate) async fn redrive_response(
     app: &AdmittedApp,
     queue: &GroupName,
-    redriven: usize,
+    done: RedrivenPortion,
 ) -> RedriveResponse {
-    let warning = Warning::of_remaining_letters(app, queue).await;
-    let more = warning.0.is_some();
-    (
-        warning,
-        axum::Json(RedriveOutcomeFields { redriven, more }.into()),
-    )
+    let warning = match done.until {
+        Some(_) => Warning::default(),
+        None => Warning::of_remaining_letters(app, queue).await,
+    };
+    let outcome = Redriven {
+        redriven: done.sent,
+        more: warning.0.is_some() || done.until.is_some(),
+        until: done.until.map(|it| it.to_string()),
+    };
+    (warning, axum::Json(outcome))
 }
 
 /// Moves a queue forward or back to another position. The tokens of in-flight messages become invalid.
 ///
 /// With `dry_run` nothing is changed, and the response shows what would be.
 #[utoipa::path(put, path = "/v1/queues/{group}/offsets", tag = "Queues",
-    params(("group" = String, Path, description = "Name of the queue")),
+    params(("group" = String, Path, description = "Name of the queue"), PreviewParams),
     request_body(content = ResetRequest),
     responses(
         (status = 200, body = ResetResult),
@@ -725,10 +765,14 @@ pub(crate) async fn redrive_response(
     ))]
 pub(crate) async fn reset_queue(
     app: AdmittedApp,
+    Params(params): Params<PreviewParams>,
     Group(queue): Group,
     caller: Caller,
     Json(request): Json<ResetRequest>,
 ) -> Result<axum::Json<ResetResult>, ApiError> {
+    let body = serde_json::json!(request).to_string();
+    let step = Step::new(DryRunAction::Reset, "queue", queue.as_str()).with(body.as_bytes());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let reset = wanted(&request, &app)?;
     if let Some(user) = caller.user() {
         user.authorize_queue_reset(&queue, &reset).await?;

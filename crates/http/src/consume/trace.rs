@@ -9,11 +9,11 @@ use super::queues::{ROOM, json_response};
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::query;
-use crate::conn::response_budget::Desk;
+use crate::conn::response_budget::ResponseBudget;
 use crate::error::ApiError;
 use crate::extract::{Params, Topic, within};
 use crate::schemas::ValuesHeader;
-use pilgrimage_api::v1::{Problem, Trace};
+use pilgrimage_api::v1::Trace;
 use pilgrimage_broker::subscriptions::{TraceRequest, TraceTarget};
 use pilgrimage_core::types::{Offset, Partition};
 use pilgrimage_render::Decoded;
@@ -75,7 +75,6 @@ impl TraceParams {
     params(("topic" = String, Path, description = "Name of the topic"), TraceParams, ValuesHeader),
     responses(
         (status = 200, body = Trace),
-        (status = 409, description = "The cluster's upgrade is not finalized", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn trace_key(
     app: AdmittedApp,
@@ -84,12 +83,12 @@ pub(crate) async fn trace_key(
     uri: Uri,
     headers: HeaderMap,
     caller: Caller,
-    desk: Desk,
+    budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
     let folds = params.fold == Some(true);
     let target = params.target(&uri)?;
     let request = TraceRequest { topic, target };
-    let mut room = desk.take(ROOM).await?;
+    let mut room = budget.take(ROOM).await?;
     let traced = room
         .run(app.subscriptions.trace(caller.user(), &request))
         .await?;
@@ -122,5 +121,5 @@ pub(crate) async fn trace_key(
     out.extend_from_slice(b",\"warnings\":");
     put(&mut out, &traced.warnings);
     out.push(b'}');
-    Ok(json_response(desk.hand_out(room, out.into())?.into()))
+    Ok(json_response(budget.hand_out(room, out.into())?.into()))
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use utoipa::IntoParams;
 
-use super::actions::QueueActions;
+use super::actions::finished_messages;
 use super::groups::{place, who};
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
@@ -26,7 +26,7 @@ use crate::produce::copies::place_by_key;
 use crate::produce::headers::{CommonHeaders, TraceHeaders, trace};
 use crate::produce::idempotency::{once, put_replayed};
 use pilgrimage_api::v1::{
-    Ack, Position, Problem, Transacted, TransactionGroup, TransactionRequest,
+    Ack, Position, Problem, Transacted, TransactionGroup, TransactionQueue, TransactionRequest,
 };
 use pilgrimage_broker::budget::SMALL_BYTES;
 use pilgrimage_broker::{self as broker, FinishedOffsets, GroupError, Once, ProduceError};
@@ -40,7 +40,7 @@ struct Wire<'a> {
     #[serde(borrow, deserialize_with = "each_once")]
     records: BTreeMap<String, Listed<'a>>,
     group: Option<TransactionGroup>,
-    queue: Option<QueueActions>,
+    queue: Option<TransactionQueue>,
 }
 
 /// The parts of a body that are not records, unparsed.
@@ -148,7 +148,7 @@ pub(crate) async fn transact(
         records: records(&app, &wire.records, &common, &mut growth).await?,
         offsets: wire.group.map(offsets).transpose()?,
         messages: match wire.queue {
-            Some(queue) => Some(queue.parse(&app, &caller).await?),
+            Some(queue) => Some(finished_messages(queue, &app, &caller).await?),
             None => None,
         },
     };

@@ -1,19 +1,71 @@
-//! Dry runs for users and ACLs.
+//! Dry runs for users, API keys and ACLs.
 
 use super::{Trial, Tried};
 use crate::auth::accounts::secured;
 use crate::codec::settings;
-use crate::error::in_field;
-use pilgrimage_api::v1::{AclRule, UserPatch};
+use crate::error::{ApiError, in_field};
+use crate::extract::cut;
+use pilgrimage_api::v1::{
+    AclRule, Loss, ObjectKind, ObjectName, PlannedAction, PlannedChange, UserPatch,
+};
 use pilgrimage_core::auth::{ADMIN, AuthError, Operation, Resource, names};
 use pilgrimage_core::types::Code;
 
-impl Trial {
+fn stop(object: ObjectName) -> Option<Loss> {
+    let kind = match object.kind {
+        ObjectKind::Subscription => "subscription",
+        ObjectKind::Schedule => "schedule",
+        ObjectKind::Source => "source",
+        _ => return None,
+    };
+    Some(Loss::new(format!("stops {kind} {}", object.name)).of_object(object))
+}
+
+impl Trial<'_> {
+    /// Notes what stops without this user or ACL.
+    async fn lose_rights(&mut self, kind: ObjectKind, name: &str) -> Tried {
+        if !self.is_last {
+            return Ok(());
+        }
+        let changes = [PlannedChange::new(
+            PlannedAction::Delete,
+            ObjectName::new(kind, name),
+        )];
+        let found = self.app.impact(self.caller.user(), &changes).await;
+        let impact = found.map_err(|it| ApiError::new(Code::NotReady, it.to_string()))?;
+        for change in impact.changes {
+            let keys = change.api_keys.len() as u64;
+            let ended = Loss::new("ends its API keys").counting(Some(keys), "keys");
+            self.result.losses.extend((keys != 0).then_some(ended));
+            self.result
+                .losses
+                .extend(change.affects.into_iter().filter_map(stop));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn delete_api_key(&mut self, id: &str) -> Tried {
+        self.require_admin().await?;
+        let Some(key) = self.app.api_keys().await.into_iter().find(|it| it.id == id) else {
+            let detail = format!("there is no API key {}", cut(id));
+            return Err(ApiError::new(Code::RouteNotFound, detail));
+        };
+        for (kind, names) in [
+            (ObjectKind::Subscription, key.subscriptions),
+            (ObjectKind::Schedule, key.schedules),
+            (ObjectKind::Source, key.sources),
+        ] {
+            let stopped = names.into_iter().map(|it| ObjectName::new(kind, it));
+            self.result.losses.extend(stopped.filter_map(stop));
+        }
+        Ok(())
+    }
+
     async fn require_admin(&self) -> Tried {
         self.caller
             .require(Operation::Admin, Resource::Cluster)
             .await?;
-        secured(&self.app).map(|_| ())
+        secured(self.app).map(|_| ())
     }
 
     /// The only conflict is the loss of the last admin, which an earlier step may have prevented.
@@ -41,9 +93,10 @@ impl Trial {
         Ok(())
     }
 
-    pub(super) async fn delete_user(&self, name: &str) -> Tried {
+    pub(super) async fn delete_user(&mut self, name: &str) -> Tried {
         self.require_admin().await?;
-        Ok(self.unless_replaced(self.app.access.check_delete_user(name).await)?)
+        self.unless_replaced(self.app.access.check_delete_user(name).await)?;
+        self.lose_rights(ObjectKind::User, name).await
     }
 
     pub(super) async fn compare_user(&mut self, name: &str, body: &[u8]) -> Tried {
@@ -63,8 +116,9 @@ impl Trial {
         Ok(self.app.access.check_create_acl(rule).await?)
     }
 
-    pub(super) async fn delete_acl(&self, id: &str) -> Tried {
+    pub(super) async fn delete_acl(&mut self, id: &str) -> Tried {
         self.require_admin().await?;
-        Ok(self.app.access.check_delete_acl(id).await?)
+        self.app.access.check_delete_acl(id).await?;
+        self.lose_rights(ObjectKind::Acl, id).await
     }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use serde_json::{Value, json};
+
 use super::{Trial, Tried};
 use crate::codec::settings;
 use crate::consume::groups::start;
@@ -9,14 +11,29 @@ use crate::consume::queues::authorized_change;
 use crate::consume::reminders::ReminderTopics;
 use crate::error::{ApiError, in_field};
 use crate::extract::{group_name, parse};
-use pilgrimage_api::v1::SubscriptionPatch;
+use pilgrimage_api::v1::{ObjectKind, SubscriptionPatch, loss_rules};
 use pilgrimage_broker::subscriptions::PutSubscription;
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::{GroupName, TopicName};
+use pilgrimage_core::types::{Code, GroupName, TopicName};
+use pilgrimage_engine::queue::Settings;
 
-impl Trial {
-    /// The queue's name, if the caller has this right to it.
-    async fn queue(&self, operation: Operation, name: &str) -> Result<GroupName, ApiError> {
+/// The settings of a queue whose changes can lose messages, apart from the topics.
+fn lossy_settings(of: &Settings, latest_per_key: bool) -> Value {
+    json!({
+        "max_deliveries": of.max_deliveries,
+        "dead_letter": of.dead_letter.as_ref().map_or("", TopicName::as_str),
+        "keep_unfinished": of.keep_unfinished,
+        "latest_per_key": latest_per_key,
+    })
+}
+
+impl Trial<'_> {
+    /// The name of a queue or a group, if the caller has this right to it.
+    pub(super) async fn group(
+        &self,
+        operation: Operation,
+        name: &str,
+    ) -> Result<GroupName, ApiError> {
         let queue = group_name(name.to_owned())?;
         self.caller
             .require(operation, Resource::Group(queue.clone()))
@@ -32,48 +49,79 @@ impl Trial {
     }
 
     pub(super) async fn put_queue(&mut self, name: &str, body: &[u8]) -> Tried {
-        let queue = self.queue(Operation::Create, name).await?;
-        let (app, patch) = (&self.app, settings::queue_patch(body)?);
-        let (_, change, _) = authorized_change(app, &queue, &self.caller, &patch).await?;
-        let from = start(patch.settings.start.as_deref(), app).map_err(in_field("start"))?;
+        let queue = self.group(Operation::Create, name).await?;
+        let (app, patch) = (self.app, settings::queue_patch(body)?);
+        let (_, change, _) = authorized_change(app, &queue, self.caller, &patch).await?;
+        let from = start(patch.start.as_deref(), app).map_err(in_field("start"))?;
         app.queues.check_put(&queue, &change, from).await?;
-        self.use_topics(&change.settings.topics).await
+        let topics = &change.settings.topics;
+        if let Some(state) = app.queues.config_state(&queue).await? {
+            // The settings of a provisional queue are nobody's choice yet.
+            if !state.is_provisional {
+                let was_latest = state.config.latest_per_key;
+                let before = lossy_settings(&state.config.settings, was_latest);
+                let after = lossy_settings(
+                    &change.settings,
+                    change.latest_per_key.unwrap_or(was_latest),
+                );
+                self.result.losses = loss_rules::of_changes(ObjectKind::Queue, &before, &after);
+            }
+            let (letters, losses) = (&app.dead_letters, &mut self.result.losses);
+            losses.extend(app.queues.losses_outside(&queue, topics).await?);
+            let kept = change.settings.dead_letter.as_ref();
+            let left = letters.loss_outside(&queue, kept).await?;
+            losses.extend(left.map(|it| it.by_field("dead_letter")));
+            let unforced = letters.check_nothing_left(&queue, &change.settings).await;
+            self.unforced = unforced.err().map(Into::into);
+        }
+        self.use_topics(topics).await
     }
 
-    pub(super) async fn delete_queue(&self, name: &str) -> Tried {
-        let queue = self.queue(Operation::Delete, name).await?;
-        self.app.queues.queue_settings(&queue).await?;
+    pub(super) async fn delete_queue(&mut self, name: &str) -> Tried {
+        let queue = self.group(Operation::Delete, name).await?;
+        self.result.losses = self.app.losses_of_queue(&queue).await?;
         Ok(())
     }
 
     pub(super) async fn put_subscription(&mut self, name: &str, body: &[u8]) -> Tried {
         let patch: SubscriptionPatch = parse(body)?;
-        let from = patch.start.as_deref().map(|it| start(Some(it), &self.app));
-        let request = PutSubscription {
+        let from = patch.start.as_deref().map(|it| start(Some(it), self.app));
+        let mut request = PutSubscription {
             name: name.parse()?,
             start: from.transpose().map_err(in_field("start"))?,
             only_create: false,
+            force: true,
             patch,
         };
         let (subscriptions, user) = (&self.app.subscriptions, self.caller.user());
-        let before = subscriptions.check_put(user, &request).await?;
+        let (before, losses) = subscriptions.check_put(user, &request).await?;
+        if !losses.is_empty() {
+            request.force = false;
+            let unforced = subscriptions.check_put(user, &request).await;
+            self.unforced = unforced.err().map(Into::into);
+        }
+        self.result.losses = losses;
         let mut topics = BTreeSet::new();
         for topic in request.patch.topics.unwrap_or_default() {
             topics.insert(TopicName::try_from(topic.as_str())?);
         }
         let known = before.filter(|it| it.latest_per_key).map(|it| it.topics);
         let latest = request.patch.latest_per_key;
-        ReminderTopics::authorize(&self.caller, known, topics.clone(), latest).await?;
+        ReminderTopics::authorize(self.caller, known, topics.clone(), latest).await?;
         self.use_topics(&topics).await
     }
 
-    pub(super) async fn delete_subscription(&self, name: &str) -> Tried {
+    pub(super) async fn delete_subscription(&mut self, name: &str) -> Tried {
         let name: GroupName = name.parse()?;
-        Ok(self
-            .app
-            .subscriptions
-            .check_delete(self.caller.user(), &name)
-            .await?)
+        let (subscriptions, user) = (&self.app.subscriptions, self.caller.user());
+        subscriptions.check_delete(user, &name).await?;
+        let queue = subscriptions.subscription_queue(user, &name).await?;
+        match self.app.losses_of_queue(&queue).await {
+            Ok(losses) => self.result.losses = losses,
+            // The deletion needs neither the queue nor its coordinator.
+            Err(_) => self.lose(ObjectKind::Subscription),
+        }
+        Ok(())
     }
 
     pub(super) async fn compare_subscription(&mut self, name: &str, body: &[u8]) -> Tried {
@@ -90,6 +138,15 @@ impl Trial {
         let topic = TopicName::try_from(wanted.topic.as_str()).map_err(in_field("topic"))?;
         let schedules = self.app.schedules.as_user(self.caller.user());
         let record = schedules.check_put(&name, &wanted, record).await?;
+        match schedules.describe(&name).await.map_err(ApiError::from) {
+            Ok(before) => {
+                let missed = wanted.missed.unwrap_or_default();
+                let (before, after) = (json!({"missed": before.missed}), json!({"missed": missed}));
+                self.result.losses = loss_rules::of_changes(ObjectKind::Schedule, &before, &after);
+            }
+            Err(error) if error.problem().code == Code::GroupNotFound => {}
+            Err(error) => return Err(error),
+        }
         self.use_topic(&topic).await.map_err(in_field("topic"))?;
         let encode = wanted.encode.unwrap_or_default();
         let written = self

@@ -1,8 +1,11 @@
-//! Tries a change without making it. This is a route of its own, because an older node might ignore a parameter or a
+//! Tries a change without making it, and counts what it would give up. This is a route of its own, because an older node might ignore a parameter or a
 //! header of the real routes.
 
 mod access;
+mod condition;
 mod delivery;
+mod nodes;
+mod positions;
 mod schemas;
 mod sources;
 mod topics;
@@ -10,11 +13,15 @@ mod topics;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
+pub(crate) use self::condition::{ChangeParams, PreviewParams};
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::error::ApiError;
 use crate::extract::{Json, cut};
-use pilgrimage_api::v1::{DryRun, DryRunAction, DryRunRefusalFields, DryRunResult, DryRunStep};
+use crate::impact::sees;
+use pilgrimage_api::v1::{
+    DryRun, DryRunAction, DryRunRefusal, DryRunResult, DryRunStep, Loss, ObjectKind, loss_rules,
+};
 use pilgrimage_core::types::Code;
 use pilgrimage_metadata::View;
 
@@ -23,35 +30,100 @@ const EARLIER_STEPS: usize = 1_000;
 
 type Tried = Result<(), ApiError>;
 
-/// One dry run. Each step requires the rights that its real request does.
-struct Trial {
-    app: AdmittedApp,
-    caller: Caller,
+/// An action on one object, as a dry run or the real request names it.
+#[derive(Clone, Copy)]
+pub(crate) struct Step<'a> {
+    action: DryRunAction,
+    kind: &'a str,
+    name: &'a str,
+    body: &'a [u8],
+}
+
+impl<'a> Step<'a> {
+    pub(crate) fn new(action: DryRunAction, kind: &'a str, name: &'a str) -> Self {
+        Self {
+            action,
+            kind,
+            name,
+            body: b"{}",
+        }
+    }
+
+    pub(crate) fn with(self, body: &'a [u8]) -> Self {
+        Self { body, ..self }
+    }
+
+    fn of(step: &'a DryRunStep) -> Result<Self, ApiError> {
+        let bare = Self::new(step.action, &step.kind, &step.name);
+        match &step.settings {
+            Some(_) if step.action == DryRunAction::Delete && step.kind != "group" => {
+                Err(ApiError::invalid("delete takes no settings"))
+            }
+            Some(settings) => Ok(bare.with(settings.get().as_bytes())),
+            None => Ok(bare),
+        }
+    }
+}
+
+/// One dry run. Each step requires the rights that its real request does, and is tried as with `force`.
+struct Trial<'a> {
+    app: &'a AdmittedApp,
+    caller: &'a Caller,
     /// The metadata, with the topics and schemas of the steps so far.
     draft: View,
     /// Whether a step has given a user the admin role, so that the last admin may lose it.
     has_new_admin: bool,
+    /// Whether this is the step in question. The losses of earlier ones are not counted.
+    is_last: bool,
+    /// Why the step needs `force`.
+    unforced: Option<ApiError>,
     result: DryRunResult,
 }
 
-impl Trial {
-    fn run<'a>(&'a mut self, step: &'a DryRunStep) -> Result<BoxFuture<'a, Tried>, ApiError> {
-        use DryRunAction::{Compare, Delete, Put};
-        let name = step.name.as_str();
-        let body = step
-            .settings
-            .as_ref()
-            .map_or("{}", |it| it.get())
-            .as_bytes();
-        Ok(match (step.kind.as_str(), step.action) {
-            (_, Delete) if step.settings.is_some() => {
-                return Err(ApiError::invalid("delete takes no settings"));
-            }
+impl<'a> Trial<'a> {
+    async fn new(app: &'a AdmittedApp, caller: &'a Caller) -> Self {
+        Self {
+            app,
+            caller,
+            draft: app.topics.draft().await,
+            has_new_admin: false,
+            is_last: false,
+            unforced: None,
+            result: DryRunResult::default(),
+        }
+    }
+
+    /// Tries the step in question. Its losses then name only what the caller may see. The outer error says that there
+    /// is no such step.
+    async fn run_last(&mut self, step: Step<'_>) -> Result<Tried, ApiError> {
+        self.is_last = true;
+        let tried = self.run(step)?.await;
+        let (all, user) = (std::mem::take(&mut self.result.losses), self.caller.user());
+        self.result.losses = Loss::abridged(all, |it| user.is_none_or(|user| sees(user, it)));
+        Ok(tried)
+    }
+
+    /// Notes what any object of this kind takes with it.
+    fn lose(&mut self, kind: ObjectKind) {
+        let loss = loss_rules::of_deletion(kind).filter(|_| self.is_last);
+        self.result.losses.extend(loss.map(Loss::new));
+    }
+
+    fn run<'b>(&'b mut self, step: Step<'b>) -> Result<BoxFuture<'b, Tried>, ApiError> {
+        use DryRunAction::{Compare, Delete, Drain, Put, Recover, Replace, Reset, Trim};
+        let Step { name, body, .. } = step;
+        Ok(match (step.kind, step.action) {
             ("schema", Put) => self.put_subject(name, body).boxed(),
             ("schema", Delete) => self.delete_subject(name).boxed(),
             ("topic", Put) => self.put_topic(name, body).boxed(),
             ("topic", Delete) => self.delete_topic(name).boxed(),
             ("topic", Compare) => self.compare_topic(name, body).boxed(),
+            ("topic", Trim) => self.trim(name, body).boxed(),
+            ("topic", Recover) => self.recover(name).boxed(),
+            ("node", Drain | Replace) => self.empty_node(name).boxed(),
+            ("group", Delete) => self.delete_group(name, body).boxed(),
+            (kind @ ("group" | "queue"), Reset) => self.reset(kind, name, body).boxed(),
+            ("api_key", Delete) => self.delete_api_key(name).boxed(),
             ("user", Put) => self.put_user(name, body).boxed(),
             ("user", Delete) => self.delete_user(name).boxed(),
             ("user", Compare) => self.compare_user(name, body).boxed(),
@@ -88,19 +160,17 @@ fn refused(error: ApiError, earlier: Option<&DryRunStep>) -> Result<DryRunResult
         None => (detail, error.field().map(str::to_owned)),
     };
     let mut result = DryRunResult::default();
-    result.refusal = Some(
-        DryRunRefusalFields {
-            code,
-            detail,
-            field,
-            cause: Some(error.refusal_cause()),
-        }
-        .into(),
-    );
+    result.refusal = Some(DryRunRefusal {
+        code,
+        detail,
+        field,
+        cause: Some(error.refusal_cause()),
+        needs_force: false,
+    });
     Ok(result)
 }
 
-/// Tries a change of one object without making it, or compares secrets with the stored ones.
+/// Tries a change of one object without making it and counts what it would give up, or compares secrets with the stored ones.
 ///
 /// The caller needs the rights of the real change, and to compare a secret, the right to replace it. A missing right
 /// gets 403. Any other refusal is part of the result.
@@ -115,30 +185,32 @@ pub(crate) async fn try_change(
         let detail = format!("after has at most {EARLIER_STEPS} steps");
         return Err(ApiError::new(Code::TooLarge, detail));
     }
-    let draft = app.topics.draft().await;
-    let mut trial = Trial {
-        app,
-        caller,
-        draft,
-        has_new_admin: false,
-        result: DryRunResult::default(),
-    };
+    let mut trial = Trial::new(&app, &caller).await;
     for step in &request.after {
         let is_kept = matches!(step.kind.as_str(), "schema" | "topic" | "user");
-        if !is_kept || step.action == DryRunAction::Compare {
+        if !is_kept || !matches!(step.action, DryRunAction::Put | DryRunAction::Delete) {
             return Err(ApiError::invalid(
                 "after takes only changes of schemas, topics and users",
             ));
         }
-        let tried = trial.run(step)?.await;
+        let tried = trial.run(Step::of(step)?)?.await;
         if let Err(error) = tried {
             return refused(error, Some(step)).map(axum::Json);
         }
         tokio::task::consume_budget().await;
     }
-    let tried = trial.run(&request.step)?.await;
-    match tried {
-        Ok(()) => Ok(axum::Json(trial.result)),
-        Err(error) => refused(error, None).map(axum::Json),
+    if let Err(error) = trial.run_last(Step::of(&request.step)?).await? {
+        return refused(error, None).map(axum::Json);
     }
+    let mut result = trial.result;
+    if let Some(error) = trial.unforced {
+        result.refusal = refused(error, None)?.refusal;
+        if let Some(refusal) = &mut result.refusal {
+            refusal.needs_force = true;
+        }
+    }
+    if request.step.action != DryRunAction::Compare {
+        result.preview = Some(Loss::preview_of(&result.losses));
+    }
+    Ok(axum::Json(result))
 }

@@ -5,7 +5,9 @@ use serde::Deserialize;
 use super::{Trial, Tried};
 use crate::error::ApiError;
 use crate::extract::parse;
-use pilgrimage_api::v1::{RefusalCause, RegistryConfig, RegistryError, SchemaDefinition};
+use pilgrimage_api::v1::{
+    Loss, ObjectKind, RefusalCause, RegistryConfig, RegistryError, SchemaDefinition, loss_rules,
+};
 use pilgrimage_core::auth::Operation;
 use pilgrimage_core::types::Code;
 use pilgrimage_schema::registry::Requested;
@@ -39,7 +41,7 @@ fn of_versions(error: RegistryError) -> ApiError {
     refusal(error).with_field(Some("versions"))
 }
 
-impl Trial {
+impl Trial<'_> {
     pub(super) async fn require_on_subject(&self, operation: Operation, subject: &str) -> Tried {
         if let Some(user) = self.caller.user() {
             user.authorize_subject(operation, subject).await?;
@@ -55,6 +57,11 @@ impl Trial {
             self.require_on_subject(Operation::Alter, name).await?;
             let tried = schemas.try_config(&mut self.draft, subject.clone(), change.config);
             tried.await.map_err(refusal)?;
+        }
+        if self.is_last && !change.delete_versions.is_empty() {
+            let count = Some(change.delete_versions.len() as u64);
+            let loss = Loss::new(loss_rules::DELETED_VERSIONS).by_field("versions");
+            self.result.losses.push(loss.counting(count, "versions"));
         }
         for number in change.delete_versions {
             self.require_on_subject(Operation::Delete, name).await?;
@@ -96,6 +103,8 @@ impl Trial {
         let subject = SubjectName::parse(name).map_err(refusal)?;
         self.require_on_subject(Operation::Delete, name).await?;
         let tried = self.app.schemas.try_delete(&mut self.draft, subject, None);
-        tried.await.map_err(refusal)
+        tried.await.map_err(refusal)?;
+        self.lose(ObjectKind::Schema);
+        Ok(())
     }
 }

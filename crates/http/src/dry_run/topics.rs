@@ -1,19 +1,29 @@
 //! Dry runs for topics.
 
-use serde_json::{Map, Value};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
 
 use super::{Trial, Tried};
 use crate::codec::settings;
 use crate::error::{ApiError, in_field};
 use crate::extract::parse;
-use pilgrimage_api::v1::{RefusalCause, TopicAutoscaling, TopicSchema};
+use pilgrimage_api::v1::{ObjectKind, RefusalCause, TopicAutoscaling, TopicSchema, loss_rules};
 use pilgrimage_broker::{SqsEntry, TopicError};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::{TopicConfig, TopicConfigPatch, TopicId, TopicName, limits};
+use pilgrimage_core::types::{
+    Offset, Partition, TopicConfig, TopicId, TopicName, TopicPatch, limits,
+};
 use pilgrimage_schema::SubjectName;
 
-fn refusal(error: TopicError, patch: &TopicConfigPatch) -> ApiError {
-    let TopicError::Settings(invalid) = &error else {
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Trim {
+    partition: u32,
+    before: u64,
+}
+
+fn refusal(error: TopicError, patch: &TopicPatch) -> ApiError {
+    let (TopicError::Settings(invalid) | TopicError::NeedsForce(invalid)) = &error else {
         return error.into();
     };
     let field = invalid.setting.clone();
@@ -29,7 +39,7 @@ fn refusal(error: TopicError, patch: &TopicConfigPatch) -> ApiError {
         .caused_by(cause)
 }
 
-impl Trial {
+impl Trial<'_> {
     /// The topic's name, if the caller has this right to it.
     async fn topic(&self, operation: Operation, name: &str) -> Result<TopicName, ApiError> {
         let topic = TopicName::try_from(name)?;
@@ -57,17 +67,22 @@ impl Trial {
         if schema.is_some() || autoscaling.is_some() {
             self.topic(Operation::Alter, name).await?;
         }
-        let patch: TopicConfigPatch =
-            settings::patch(Value::Object(fields).to_string().as_bytes())?;
+        let patch: TopicPatch = settings::patch(Value::Object(fields).to_string().as_bytes())?;
         let tried = self.app.topics.try_put(&mut self.draft, &topic, &patch);
         tried.await.map_err(|error| refusal(error, &patch))?;
+        if self.is_last {
+            self.result.losses = self.app.losses_of_alteration(&topic, &patch).await?;
+            let unforced = self.app.topics.check_growth(&topic, &patch).await;
+            self.unforced = unforced.err().map(|error| refusal(error, &patch));
+        }
         if let Some(schema) = schema {
             self.bind(&topic, schema)
                 .await
                 .map_err(in_field("schema"))?;
         }
         if let Some(autoscaling) = autoscaling {
-            self.scale(&topic, &autoscaling)
+            self.scale(&topic, &autoscaling, needed == Operation::Alter)
+                .await
                 .map_err(in_field("autoscaling"))?;
         }
         Ok(())
@@ -94,27 +109,59 @@ impl Trial {
         bound.map_err(|error| ApiError::from(error).caused_by(cause))
     }
 
-    fn scale(&self, topic: &TopicName, autoscaling: &Value) -> Tried {
+    async fn scale(&mut self, topic: &TopicName, autoscaling: &Value, exists: bool) -> Tried {
         let wanted: TopicAutoscaling = parse(autoscaling.to_string().as_bytes())?;
         let scaling = &self.app.autoscaling;
-        Ok(scaling.check_max_partitions(&self.draft, topic, wanted.max_partitions)?)
+        scaling.check_max_partitions(&self.draft, topic, wanted.max_partitions)?;
+        if self.is_last && exists {
+            let settings = |most: Option<u32>| json!({"autoscaling": {"max_partitions": most}});
+            let before = settings(scaling.max_partitions(topic).await?);
+            let after = settings(wanted.max_partitions);
+            let losses = loss_rules::of_changes(ObjectKind::Topic, &before, &after);
+            self.result.losses.extend(losses);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn trim(&mut self, name: &str, body: &[u8]) -> Tried {
+        let topic = self.topic(Operation::Alter, name).await?;
+        let Trim { partition, before } = parse(body)?;
+        let losses = self
+            .app
+            .losses_of_trim(&topic, Partition(partition), Offset(before));
+        self.result.losses = losses.await?;
+        Ok(())
+    }
+
+    pub(super) async fn recover(&mut self, name: &str) -> Tried {
+        let topic = self.topic(Operation::Admin, name).await?;
+        self.result.losses = self.app.losses_of_recovery(self.id_of(&topic)?);
+        Ok(())
     }
 
     /// Later steps see only that the topic no longer binds its subjects.
     pub(super) async fn delete_topic(&mut self, name: &str) -> Tried {
         let topic = self.topic(Operation::Delete, name).await?;
         let id = self.id_of(&topic)?;
-        self.app.mirrors.check_deletion(&topic)?;
+        if self.is_last {
+            self.result.losses = self.app.losses_of_topic(&topic).await?;
+            self.unforced = self
+                .app
+                .mirrors
+                .check_deletion(&topic)
+                .err()
+                .map(Into::into);
+        }
         Ok(self.app.enforcement.try_bind(&mut self.draft, id, None)?)
     }
 
     pub(super) async fn compare_topic(&mut self, name: &str, body: &[u8]) -> Tried {
         let topic = self.topic(Operation::Describe, name).await?;
-        let patch: TopicConfigPatch = settings::patch(body)?;
+        let patch: TopicPatch = settings::patch(body)?;
         let id = self.id_of(&topic)?;
         let schema = self.app.enforcement.topic_schema(&topic).await?;
         // Without an object store, every description says `tiered: false`.
-        if patch.tier.tiered == Some(self.app.topics.is_untiered(id)) {
+        if patch.tiered == Some(self.app.topics.is_untiered(id)) {
             self.result.differs.push("tiered".into());
         }
         let sqs = self.app.topics.sqs();

@@ -1,10 +1,10 @@
 //! The three JSON formats in which records are read.
 
-use super::position::Gap;
 use super::records::Shape;
 use super::scan::{Scan, Sink};
-use crate::conn::pages::Audience;
+use crate::conn::pages::{Audience, problem_event};
 use crate::error::ApiError;
+use pilgrimage_api::v1::Gap;
 use pilgrimage_core::record::RecordRef;
 use pilgrimage_core::types::Partition;
 use pilgrimage_render::Decoded;
@@ -15,8 +15,6 @@ pub(crate) struct Renderer {
     pub(crate) out: Vec<u8>,
     pub(crate) shape: Shape,
     pub(crate) audience: Audience,
-    /// Where a reader of events would resume if it kept only the ids of events with data.
-    pub(crate) resumes_at: Option<String>,
     /// Of the records of a page.
     pub(crate) layout: Layout,
     pub(crate) count: usize,
@@ -75,17 +73,12 @@ impl Renderer {
     /// Says how far a stream of events is that has none to give: whoever comes back with that is not looked
     /// through again what the filters have held back.
     pub(crate) fn show_life(&mut self, scan: &Scan) {
-        let next = scan.next();
-        let is_news = self.resumes_at.as_ref() != Some(&next);
-        let event = self.audience.position_event(&next, is_news);
-        self.resumes_at = Some(next);
+        let event = self.audience.position_event(&scan.next());
         self.out.extend_from_slice(event.as_bytes());
     }
 
     pub(crate) fn problem(&mut self, error: &ApiError) {
-        self.out.extend_from_slice(b"event: problem\ndata: ");
-        self.out.extend_from_slice(&error.to_json());
-        self.out.extend_from_slice(b"\n\n");
+        self.out.extend(problem_event(&error.to_json()));
     }
 }
 
@@ -100,7 +93,7 @@ impl Sink for Renderer {
             return;
         }
         let id = match self.every_position {
-            true => format!("id: {}\n", self.resumes_at.insert(next())),
+            true => format!("id: {}\n", next()),
             false => String::new(),
         };
         let data = serde_json::to_string(&gap).unwrap_or_default();
@@ -126,8 +119,7 @@ impl Sink for Renderer {
             Shape::Events => {
                 if self.every_position {
                     self.out.extend_from_slice(b"id: ");
-                    let next = self.resumes_at.insert(next());
-                    self.out.extend_from_slice(next.as_bytes());
+                    self.out.extend_from_slice(next().as_bytes());
                     self.out.push(b'\n');
                 }
                 self.out.extend_from_slice(b"data: ");

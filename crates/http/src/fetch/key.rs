@@ -9,7 +9,7 @@ use utoipa::IntoParams;
 use super::raw::{Found, raw};
 use crate::AdmittedApp;
 use crate::codec::query;
-use crate::conn::response_budget::Desk;
+use crate::conn::response_budget::ResponseBudget;
 use crate::error::ApiError;
 use crate::extract::{Params, Topic, cut};
 use crate::schemas::Binary;
@@ -22,7 +22,7 @@ use pilgrimage_core::types::{Code, Partition, TopicName};
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct LookupParams {
-    /// The partition, for records that were sent to an explicit one. Default: the one that the key's hash chooses.
+    /// Searches only this partition, which is faster in a topic with many. By default, all are searched.
     partition: Option<u32>,
     /// Returns a value in the schema registry's wire format as JSON, with the header `pilgrimage-schema-id`.
     #[serde(default)]
@@ -37,7 +37,7 @@ pub(crate) struct LookupParams {
 pub(crate) struct KeyParams {
     /// The key, percent-encoded; any bytes.
     key: String,
-    /// The partition, for records that were sent to an explicit one. Default: the one that the key's hash chooses.
+    /// Searches only this partition, which is faster in a topic with many. By default, all are searched.
     partition: Option<u32>,
     /// Returns a value in the schema registry's wire format as JSON, with the header `pilgrimage-schema-id`.
     #[serde(default)]
@@ -59,19 +59,19 @@ pub(crate) struct KeyParams {
         (status = 200, description = "The value, with its original content type", body = Binary, content_type = "application/octet-stream"),
         (status = 400, description = "The topic is not compacted", body = Problem, content_type = "application/problem+json"),
         (status = 404, description = "The key has no record, or was deleted by a tombstone", body = Problem, content_type = "application/problem+json"),
-        (status = 503, description = "The partition has no leader, or corrupt records", body = Problem, content_type = "application/problem+json"),
+        (status = 503, description = "A partition has no leader, or corrupt records", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn get_key(
     app: AdmittedApp,
     Topic(topic): Topic,
     Params(params): Params<LookupParams>,
     uri: Uri,
-    desk: Desk,
+    budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
     // The router's own parameters must be UTF-8.
     let key = uri.path().splitn(6, '/').nth(5).unwrap_or_default();
     let key: Vec<u8> = percent_decode_str(key).collect();
-    look_up(&app, &topic, &key, params, desk).await
+    look_up(&app, &topic, &key, params, budget).await
 }
 
 /// The latest value of a key that is given in the query.
@@ -83,21 +83,21 @@ pub(crate) async fn get_key(
         (status = 200, description = "The value, with its original content type", body = Binary, content_type = "application/octet-stream"),
         (status = 400, description = "The topic is not compacted", body = Problem, content_type = "application/problem+json"),
         (status = 404, description = "The key has no record, or was deleted by a tombstone", body = Problem, content_type = "application/problem+json"),
-        (status = 503, description = "The partition has no leader, or corrupt records", body = Problem, content_type = "application/problem+json"),
+        (status = 503, description = "A partition has no leader, or corrupt records", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn get_key_by_query(
     app: AdmittedApp,
     Topic(topic): Topic,
     Params(params): Params<KeyParams>,
     uri: Uri,
-    desk: Desk,
+    budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
     let key = query::bytes(&uri, "key").unwrap_or_else(|| params.key.into());
     let params = LookupParams {
         partition: params.partition,
         decode: params.decode,
     };
-    look_up(&app, &topic, &key, params, desk).await
+    look_up(&app, &topic, &key, params, budget).await
 }
 
 async fn look_up(
@@ -105,16 +105,25 @@ async fn look_up(
     topic: &TopicName,
     key: &[u8],
     params: LookupParams,
-    desk: Desk,
+    budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
     app.jobs.before_read(topic).await;
     let partition = params.partition.map(Partition);
-    let mut room = desk.take(0).await?;
+    let mut room = budget.take(0).await?;
     let latest = room
         .run(app.enforcement.latest_value(topic, key, partition))
         .await;
     let latest = latest.map_err(|error| match error {
-        LookupError::Fetch(error) => error.into(),
+        LookupError::Fetch(error) => {
+            let error = ApiError::from(error);
+            let partitions = app.reader.partition_count(topic).unwrap_or(0);
+            match partition.is_none() && 1 < partitions && 500 <= error.problem().code.status() {
+                true => error.with_advice(
+                    "a lookup searches all partitions, unless it names one with `partition`",
+                ),
+                false => error,
+            }
+        }
         error => ApiError::new(error.code(), error.to_string()),
     })?;
     let Some((partition, mut stored)) = latest else {
@@ -133,5 +142,5 @@ async fn look_up(
         stored,
         schema_id,
     };
-    raw(found, &desk, room)
+    raw(found, &budget, room)
 }

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
 use tokio::time::Instant;
-use utoipa::ToSchema;
 
 use crate::error::ApiError;
 use crate::extract::{cut, plain_number};
@@ -24,19 +22,8 @@ pub(crate) struct Start {
     pub(crate) min_offset: Option<From>,
     /// All partitions share one wait for that.
     pub(crate) asked: Instant,
-    /// Whether deleted records are reported as a [`Gap`] instead of an error.
+    /// Whether deleted records are reported as a [`Gap`](pilgrimage_api::v1::Gap) instead of an error.
     pub(crate) skips_trimmed: bool,
-}
-
-/// Offsets that were deleted before the reader came to them. They may have had records that match its filters.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Gap {
-    /// The index of the partition.
-    pub(crate) partition: u32,
-    /// The first offset that was skipped.
-    pub(crate) from: u64,
-    /// The offset at which the read continued.
-    pub(crate) to: u64,
 }
 
 /// A reader's place in one partition.
@@ -73,11 +60,6 @@ impl Start {
             asked: Instant::now(),
             skips_trimmed,
         })
-    }
-
-    /// Whether the same request would begin at a later record if it were sent again.
-    pub(crate) fn moves_with_time(&self) -> bool {
-        matches!(self.from, From::Every(Begin::Latest | Begin::Timestamp(_)))
     }
 
     /// The highest partition that it names.

@@ -17,7 +17,7 @@ use crate::AdmittedApp;
 use crate::codec::body::flowing;
 use crate::codec::decoded::DecodeParams;
 use crate::codec::native_batches::native;
-use crate::conn::response_budget::{Desk, Room};
+use crate::conn::response_budget::{ResponseBudget, Room};
 use crate::error::ApiError;
 use crate::extract::{Params, PathOffset, PathPartition, Topic};
 use crate::schemas::Binary;
@@ -91,7 +91,7 @@ pub(crate) async fn get_record(
     PathPartition(partition): PathPartition,
     PathOffset(offset): PathOffset,
     Params(params): Params<DecodeParams>,
-    desk: Desk,
+    budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
     let not_found = || {
         ApiError::new(
@@ -125,12 +125,13 @@ pub(crate) async fn get_record(
         bounds,
     )
     .await?
-    .decoding(params.decode);
-    let mut room = desk.take(scan.step_bytes()).await?;
+    .decoding(params.decode)
+    .showing_redriven(true);
+    let mut room = budget.take(scan.step_bytes()).await?;
     let mut first = First::default();
     room.run(scan.step(&mut first)).await?;
     match first.0 {
-        Some(found) if found.stored.offset == offset => scanned(found, &scan, &desk, room),
+        Some(found) if found.stored.offset == offset => scanned(found, &scan, &budget, room),
         _ => {
             scan.check_end()?;
             let detail = format!(
@@ -147,7 +148,7 @@ pub(crate) async fn one_record(
     topic: TopicName,
     partition: Option<Partition>,
     wanted: Wanted,
-    desk: Desk,
+    budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
     if wanted.limit != Some(1) || wanted.follow {
         return Err(ApiError::invalid(
@@ -169,13 +170,14 @@ pub(crate) async fn one_record(
     )
     .await?
     .decoding(wanted.decode)
+    .showing_redriven(wanted.redriven)
     .waiting(!wanted.wait.is_zero())?;
     let mut first = First::default();
     loop {
-        let mut room = desk.take(scan.step_bytes()).await?;
+        let mut room = budget.take(scan.step_bytes()).await?;
         let step = room.run(scan.step(&mut first)).await?;
         if let Some(found) = first.0 {
-            return scanned(found, &scan, &desk, room);
+            return scanned(found, &scan, &budget, room);
         }
         drop(room);
         let more = match step {
@@ -214,14 +216,19 @@ const SANDBOX: HeaderValue =
     HeaderValue::from_static("sandbox; default-src 'none'; frame-ancestors 'none'");
 
 /// As [`raw`], with the position after the record.
-fn scanned(found: Found, scan: &Scan, desk: &Desk, room: Room) -> Result<Response, ApiError> {
-    let mut response = raw(found, desk, room)?;
+fn scanned(
+    found: Found,
+    scan: &Scan,
+    budget: &ResponseBudget,
+    room: Room,
+) -> Result<Response, ApiError> {
+    let mut response = raw(found, budget, room)?;
     put_marks(response.headers_mut(), &scan.next(), scan.high_watermark());
     Ok(response)
 }
 
 /// The record's value as the body, and the rest of it in headers.
-pub(super) fn raw(found: Found, desk: &Desk, room: Room) -> Result<Response, ApiError> {
+pub(super) fn raw(found: Found, budget: &ResponseBudget, room: Room) -> Result<Response, ApiError> {
     let Found {
         partition,
         stored,
@@ -254,7 +261,7 @@ pub(super) fn raw(found: Found, desk: &Desk, room: Room) -> Result<Response, Api
     }
     put_record_headers(headers, &record.headers);
     match record.value {
-        Some(value) => *response.body_mut() = Body::from(desk.hand_out(room, value)?),
+        Some(value) => *response.body_mut() = Body::from(budget.hand_out(room, value)?),
         None => *response.status_mut() = StatusCode::NO_CONTENT,
     }
     Ok(response)
@@ -274,7 +281,7 @@ struct Batches {
     bytes_left: usize,
     records_left: u64,
     progress: watch::Receiver<u64>,
-    desk: Desk,
+    budget: ResponseBudget,
     stop: CancellationToken,
     follow: bool,
     /// Whether the reader waits for records, and so needs no batch for a gap at the end of the log.
@@ -323,7 +330,7 @@ impl Batches {
         }
         self.progress.borrow_and_update();
         let want = self.bytes_left.min(CHUNK);
-        let mut room = self.desk.take(want).await?;
+        let mut room = self.budget.take(want).await?;
         let fetched = match room.run(self.fetch(want)).await {
             Err(error) if self.follow && error.leaves_end_open() => return Ok(Bytes::new()),
             fetched => fetched?,
@@ -363,7 +370,8 @@ impl Batches {
         if batches.is_empty() {
             return Ok(batches);
         }
-        self.desk.hand_out(room, native(&self.app, batches).await?)
+        self.budget
+            .hand_out(room, native(&self.app, batches).await?)
     }
 
     async fn wait(&mut self, until: Option<Instant>) -> bool {
@@ -400,7 +408,7 @@ pub(crate) async fn batches(
     topic: TopicName,
     partition: Partition,
     wanted: Wanted,
-    desk: Desk,
+    budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
     let progress = app.reader.progress(&topic).await?;
     if let From::Each(each) = &wanted.start.from
@@ -426,7 +434,7 @@ pub(crate) async fn batches(
         },
         records_left: wanted.limit.map_or(u64::MAX, |limit| limit as u64),
         progress,
-        desk,
+        budget,
         stop: app.shared.stop.clone(),
         follow: wanted.follow,
         waits: wanted.follow || !wanted.wait.is_zero(),

@@ -19,7 +19,7 @@ use utoipa::IntoParams;
 use super::formats::Renderer;
 use super::position::Start;
 use super::raw;
-use super::scan::{Bounds, Scan, Step};
+use super::scan::{Bounds, Counter, Scan, Step};
 use crate::auth::tokens;
 use crate::codec::accept::preference;
 use crate::codec::body::flowing;
@@ -27,7 +27,7 @@ use crate::codec::decoded::batches_are_not_decoded;
 use crate::codec::query;
 use crate::conn::holding::keep_while_streamed;
 use crate::conn::pages::Audience;
-use crate::conn::response_budget::{Desk, Room};
+use crate::conn::response_budget::{ResponseBudget, Room};
 use crate::error::ApiError;
 use crate::extract::{PathPartition, Topic, wait, within};
 use crate::redirect::Direct;
@@ -80,6 +80,10 @@ pub(crate) struct ReadParams {
     #[serde(default)]
     #[param(required = false)]
     pub(crate) decode: bool,
+    /// Also returns the copies that a redrive has appended for one queue or subscription. Binary batches always have them.
+    #[serde(default)]
+    #[param(required = false)]
+    redriven: bool,
     /// A browser token from `POST /v1/tokens`, in place of other credentials. If it is for one key, only that
     /// key's records are read. No other credential is accepted here.
     #[param(value_type = Option<String>)]
@@ -106,6 +110,7 @@ pub(crate) struct Wanted {
     pub(crate) follow: bool,
     pub(crate) filter: Filter,
     pub(crate) decode: bool,
+    pub(crate) redriven: bool,
     audience: Audience,
 }
 
@@ -176,6 +181,7 @@ impl Wanted {
             follow: params.follow.unwrap_or(false),
             filter,
             decode: params.decode,
+            redriven: params.redriven,
             audience: Audience::of(uri, headers),
         })
     }
@@ -230,7 +236,7 @@ fn shape(headers: &HeaderMap, follow: bool) -> Result<Shape, ApiError> {
 /// with `limit=1`).
 ///
 /// The event stream of a browser or a browser token can also have `position` events with empty data. In place of 408, 429
-/// or 5xx, it gets 200 and one `problem` event, so that `EventSource` reconnects. Neither adds a line that starts with `data:`.
+/// or 5xx, it gets 200 and one `problem` event, so that `EventSource` reconnects.
 #[utoipa::path(get, path = "/v1/topics/{topic}/records", tag = "Records",
     params(("topic" = String, Path, description = "Name of the topic"), ReadParams, ValuesHeader),
     responses(
@@ -248,10 +254,10 @@ pub(crate) async fn read_topic(
     app: AdmittedApp,
     Topic(topic): Topic,
     wanted: Wanted,
-    desk: Desk,
+    budget: ResponseBudget,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    read(app, topic, None, wanted, desk, &headers).await
+    read(app, topic, None, wanted, budget, &headers).await
 }
 
 /// Reads records of one partition.
@@ -282,11 +288,11 @@ pub(crate) async fn read_partition(
     Topic(topic): Topic,
     PathPartition(partition): PathPartition,
     mut wanted: Wanted,
-    desk: Desk,
+    budget: ResponseBudget,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     wanted.start.from.narrow_to(partition);
-    read(app, topic, Some(partition), wanted, desk, &headers).await
+    read(app, topic, Some(partition), wanted, budget, &headers).await
 }
 
 async fn read(
@@ -294,7 +300,7 @@ async fn read(
     topic: TopicName,
     partition: Option<Partition>,
     wanted: Wanted,
-    desk: Desk,
+    budget: ResponseBudget,
     headers: &HeaderMap,
 ) -> Result<Response, ApiError> {
     let shape = shape(headers, wanted.follow)?;
@@ -314,16 +320,16 @@ async fn read(
         )),
         (Shape::Batches, _) if wanted.decode => Err(batches_are_not_decoded()),
         (Shape::Batches, Some(partition)) => {
-            raw::batches(app, topic, partition, wanted, desk).await
+            raw::batches(app, topic, partition, wanted, budget).await
         }
         (Shape::Batches, None) => Err(ApiError::new(
             Code::NotAcceptable,
             "batches are available for one partition at a time: read …/partitions/{partition}/records",
         )),
-        (Shape::Raw, _) => raw::one_record(app, topic, partition, wanted, desk).await,
+        (Shape::Raw, _) => raw::one_record(app, topic, partition, wanted, budget).await,
         (Shape::Page | Shape::Lines | Shape::Events, _) => {
             let layout = Layout::of_page(headers);
-            rendered(app, topic, partition, wanted, shape, layout, desk).await
+            rendered(app, topic, partition, wanted, shape, layout, budget).await
         }
     };
     Ok(keep_while_streamed(response?, cursors))
@@ -362,7 +368,7 @@ async fn rendered(
     wanted: Wanted,
     shape: Shape,
     layout: Layout,
-    desk: Desk,
+    budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
     let follow = wanted.follow || shape == Shape::Events;
     let (records, bytes) = if follow {
@@ -385,10 +391,9 @@ async fn rendered(
     )
     .await?
     .decoding(wanted.decode)
+    .showing_redriven(wanted.redriven)
     .waiting(follow || !wanted.wait.is_zero())?;
     let every_position = has_token || scan.partitions() <= POSITION_PER_EVENT;
-    let is_fixed = shape == Shape::Events && !wanted.start.moves_with_time();
-    let resumes_at = is_fixed.then(|| scan.next());
     let mut flow = Flow {
         scan,
         renderer: Renderer {
@@ -396,21 +401,21 @@ async fn rendered(
             shape,
             layout,
             audience: wanted.audience,
-            resumes_at,
             count: 0,
             every_position,
             gaps: wanted.start.skips_trimmed.then(Vec::new),
         },
-        desk,
+        budget,
         room: None,
         stop: app.shared.stop.clone(),
         until: Instant::now() + wanted.wait,
         follow,
         ended: false,
+        marks: None,
         spoke: Instant::now(),
     };
     flow.renderer.begin(&flow.scan);
-    let first = if shape == Shape::Events && wanted.audience != Audience::Script {
+    let first = if shape == Shape::Events && wanted.audience == Audience::Page {
         // A page must have its position before the first read, which may wait or fail.
         Some(Bytes::from(std::mem::take(&mut flow.renderer.out)))
     } else if follow {
@@ -434,6 +439,8 @@ async fn rendered(
     if follow {
         // Keeps proxies from holding back what comes in.
         headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+    } else if let Some((next, high_watermark)) = flow.marks.take() {
+        put_marks(headers, &next, high_watermark);
     } else if flow.ended {
         put_marks(headers, &flow.scan.next(), flow.scan.high_watermark());
     }
@@ -486,7 +493,7 @@ fn stream(flow: Box<Flow>, first: Option<Bytes>) -> Body {
 struct Flow {
     scan: Scan,
     renderer: Renderer,
-    desk: Desk,
+    budget: ResponseBudget,
     /// For what the renderer holds.
     room: Option<Room>,
     stop: CancellationToken,
@@ -494,6 +501,8 @@ struct Flow {
     until: Instant,
     follow: bool,
     ended: bool,
+    /// The next position and the high watermark, if they were found before the end.
+    marks: Option<(String, u64)>,
     /// When something was last sent.
     spoke: Instant,
 }
@@ -504,12 +513,12 @@ impl Flow {
         while !self.ended && self.renderer.out.len() < size {
             let room = match &mut self.room {
                 Some(room) => room,
-                none => none.insert(self.desk.take(self.scan.step_bytes()).await?),
+                none => none.insert(self.budget.take(self.scan.step_bytes()).await?),
             };
             room.filled = self.renderer.out.len();
             let step = match room.run(self.scan.step(&mut self.renderer)).await {
                 // What was read already is given; the next read meets the error first. Lines whose
-                // head is sent can no longer say where that begins.
+                // head is sent must reach the position that it names.
                 Err(_)
                     if !self.follow
                         && self.renderer.count != 0
@@ -521,7 +530,7 @@ impl Flow {
             };
             match step {
                 Step::Went => {
-                    self.desk.cover(room, self.renderer.out.len())?;
+                    self.budget.cover(room, self.renderer.out.len())?;
                     let is_silent =
                         self.renderer.out.is_empty() && HEARTBEAT <= self.spoke.elapsed();
                     if is_silent && self.renderer.shape == Shape::Events {
@@ -530,11 +539,11 @@ impl Flow {
                     }
                     let (rendered, bytes) = (self.renderer.out.len(), self.scan.step_bytes());
                     // A stream sends what it has, which frees all its room.
-                    if self.follow && rendered != 0 && self.desk.is_contended() {
+                    if self.follow && rendered != 0 && self.budget.is_contended() {
                         break;
                     }
                     if let Some(room) = self.room.take_if(|_| rendered < size) {
-                        self.room = Box::pin(self.desk.pass_turn(room, rendered, bytes)).await;
+                        self.room = Box::pin(self.budget.pass_turn(room, rendered, bytes)).await;
                     }
                 }
                 Step::Full => self.end(),
@@ -547,6 +556,7 @@ impl Flow {
                 }
                 Step::CaughtUp => {
                     if self.renderer.has_news() {
+                        self.scan.check_reread()?;
                         self.end();
                     } else if !self.wait_for_first().await {
                         self.scan.pass_other_keys();
@@ -559,14 +569,41 @@ impl Flow {
         if self.renderer.out.is_empty() {
             return Ok(None);
         }
+        if size == WHOLE && !self.ended && self.renderer.shape == Shape::Lines {
+            Box::pin(self.find_end()).await;
+        }
         self.renderer.mark_position(&self.scan);
         self.spoke = Instant::now();
         let out = std::mem::take(&mut self.renderer.out);
         let room = match self.room.take() {
             Some(room) => room,
-            None => self.desk.take(out.len()).await?,
+            None => self.budget.take(out.len()).await?,
         };
-        self.desk.hand_out(room, out.into()).map(Some)
+        self.budget.hand_out(room, out.into()).map(Some)
+    }
+
+    /// Lines have their next position only in the head. So the rest of a long page is read twice: now to learn where it
+    /// ends, and again while it is sent. That keeps the page whole without holding it in memory.
+    async fn find_end(&mut self) {
+        let (start, mut rest) = (self.scan.bookmark(), Counter::default());
+        let rendered = self.renderer.out.len();
+        while let Some(mut room) = self.room.take() {
+            room.filled = rendered;
+            let step = room.run(self.scan.step(&mut rest)).await;
+            self.room = (self
+                .budget
+                .pass_turn(room, rendered, self.scan.step_bytes()))
+            .await;
+            // The next read meets an error first.
+            if !matches!(step, Ok(Step::Went)) {
+                break;
+            }
+        }
+        if rest.records == 0 {
+            return self.end();
+        }
+        self.marks = Some((self.scan.next(), self.scan.high_watermark()));
+        self.scan.reread(start, rest.records);
     }
 
     fn end(&mut self) {

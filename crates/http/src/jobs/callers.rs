@@ -12,7 +12,7 @@ use crate::auth::caller::Caller;
 use crate::auth::tokens;
 use crate::codec::accept::prefers_to_json;
 use crate::conn::holding::{closes, leave_room_for_workers};
-use crate::conn::response_budget::{Desk, Room};
+use crate::conn::response_budget::{ResponseBudget, Room};
 use crate::consume::queues::json_response;
 use crate::error::ApiError;
 use crate::extract::{Group, Params, wait};
@@ -36,7 +36,7 @@ pub(crate) struct JobParams {
     #[param(required = false)]
     input: bool,
     /// A browser token from `POST /v1/tokens`, for the topic `QUEUE.results` and the job's id as its key. With it, the
-    /// job has no `key` and no `last_error`.
+    /// job has no `key`, `last_error` or `result_error`.
     #[param(value_type = Option<String>)]
     #[expect(dead_code, reason = "the gate has read it")]
     access_token: Option<Secret>,
@@ -60,7 +60,7 @@ pub(super) fn sees_errors(caller: &Caller, dead_letter: Option<&TopicName>) -> b
 /// The job as the caller may see it. Its key often names a customer, which is not for a page.
 pub(super) fn shown(mut job: Job, is_page: bool) -> Job {
     if is_page {
-        (job.key, job.key_base64) = (None, None);
+        (job.key, job.key_base64, job.result_error) = (None, None, None);
     }
     job
 }
@@ -73,7 +73,7 @@ fn is_page(caller: &Caller) -> bool {
 async fn require_job(caller: &Caller, queue: &GroupName, id: &JobId) -> Result<(), ApiError> {
     let Some(issuer) = caller.user().filter(|_| is_page(caller)) else {
         return caller
-            .require_reads(vec![id.topic.clone(), results_topic(queue)?])
+            .require_jobs(vec![id.topic.clone()], results_topic(queue)?)
             .await;
     };
     for (operation, resource) in [
@@ -87,27 +87,27 @@ async fn require_job(caller: &Caller, queue: &GroupName, id: &JobId) -> Result<(
 }
 
 pub(super) fn respond(
-    desk: &Desk,
+    budget: &ResponseBudget,
     mut room: Room,
     body: &impl Serialize,
 ) -> Result<Response, ApiError> {
     let mut out = Vec::new();
     put(&mut out, body);
-    desk.cover(&mut room, out.len())?;
-    Ok(json_response(desk.hand_out(room, out.into())?.into()))
+    budget.cover(&mut room, out.len())?;
+    Ok(json_response(budget.hand_out(room, out.into())?.into()))
 }
 
 async fn describe(
-    desk: &Desk,
+    budget: &ResponseBudget,
     caller: &Caller,
     job: &FollowedJob,
     with_input: bool,
 ) -> Result<Response, ApiError> {
-    let mut room = desk.take(0).await?;
+    let mut room = budget.take(0).await?;
     let described = room
         .run(job.describe(sees_errors(caller, job.dead_letter()), with_input))
         .await?;
-    respond(desk, room, &shown(described, is_page(caller)))
+    respond(budget, room, &shown(described, is_page(caller)))
 }
 
 /// Returns a job with its progress and its result, or waits for it to end.
@@ -122,7 +122,7 @@ async fn describe(
     responses(
         (status = 200, description = "In the format that Accept requests", content((Job = "application/json"), (String = "text/event-stream"))),
         (status = 404, description = "There is no such job, or its record and its result are deleted", body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "The cluster level is below 8", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The name is that of a consumer group", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn get_job(
     app: AdmittedApp,
@@ -130,7 +130,7 @@ pub(crate) async fn get_job(
     JobPath { id }: JobPath,
     Params(params): Params<JobParams>,
     caller: Caller,
-    desk: Desk,
+    budget: ResponseBudget,
     request: Request,
 ) -> Result<Response, ApiError> {
     let (parts, _) = request.into_parts();
@@ -161,7 +161,7 @@ pub(crate) async fn get_job(
         ));
     }
     let following = app.jobs.follow(&queue, id, streams || !wait.is_zero());
-    let mut job = desk.take(0).await?.run(following).await?;
+    let mut job = budget.take(0).await?.run(following).await?;
     // Pages have places of their own.
     if job.may_wait()
         && !is_page(&caller)
@@ -183,7 +183,7 @@ pub(crate) async fn get_job(
         return Ok(events::respond(
             events,
             last,
-            desk,
+            budget,
             is_page(&caller),
             app.shared.stop.clone(),
         ));
@@ -191,7 +191,7 @@ pub(crate) async fn get_job(
     if !wait.is_zero() {
         job.wait(until, &app.shared.stop).await;
     }
-    describe(&desk, &caller, &job, params.input).await
+    describe(&budget, &caller, &job, params.input).await
 }
 
 /// Cancels a job in any state, and returns it. One that has ended stays as it is.
@@ -202,17 +202,17 @@ pub(crate) async fn get_job(
     responses(
         (status = 200, description = "The job is `cancelled`, or has the state in which it had ended", body = Job),
         (status = 404, description = "There is no such job", body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "The cluster level is below 8", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The name is that of a consumer group", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn cancel_job(
     app: AdmittedApp,
     Group(queue): Group,
     JobPath { id }: JobPath,
     caller: Caller,
-    desk: Desk,
+    budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
     require_job(&caller, &queue, &id).await?;
-    let mut job = desk
+    let mut job = budget
         .take(0)
         .await?
         .run(app.jobs.follow(&queue, id, false))
@@ -231,7 +231,7 @@ pub(crate) async fn cancel_job(
             .await?;
     }
     job.cancel().await?;
-    describe(&desk, &caller, &job, false).await
+    describe(&budget, &caller, &job, false).await
 }
 
 /// Runs a dead or cancelled job again, and returns the new job.
@@ -243,14 +243,14 @@ pub(crate) async fn cancel_job(
     responses(
         (status = 200, description = "The new job", body = Job),
         (status = 404, description = "There is no such job", body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "The job is neither dead nor cancelled, its letter was discarded, a newer record has replaced it, or the cluster level is below 9", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The job is neither dead nor cancelled, its letter was discarded, or a newer record has replaced it", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn retry_job(
     app: AdmittedApp,
     Group(queue): Group,
     JobPath { id }: JobPath,
     caller: Caller,
-    desk: Desk,
+    budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
     require_job(&caller, &queue, &id).await?;
     caller
@@ -263,6 +263,6 @@ pub(crate) async fn retry_job(
             .follow(&queue, old.retry(&permit).await?, false)
             .await
     };
-    let new = desk.take(0).await?.run(retrying).await?;
-    describe(&desk, &caller, &new, false).await
+    let new = budget.take(0).await?.run(retrying).await?;
+    describe(&budget, &caller, &new, false).await
 }

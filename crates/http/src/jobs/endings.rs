@@ -1,13 +1,13 @@
 //! Sends the endings of many jobs as lines.
 
 use bytes::Bytes;
-use futures_util::stream::{self, Stream};
+use futures_util::stream::{self, Stream, StreamExt};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::callers::sees_errors;
 use crate::auth::caller::Caller;
-use crate::conn::response_budget::Desk;
+use crate::conn::response_budget::ResponseBudget;
 use crate::error::ApiError;
 use pilgrimage_api::v1::JobId;
 use pilgrimage_broker::budget::SMALL_BYTES;
@@ -17,16 +17,31 @@ use pilgrimage_render::json_out::put;
 
 /// The reads after which the lines so far are sent.
 const STEPS_PER_CHUNK: usize = 64;
+const REFUSALS_PER_CHUNK: usize = 16;
 
 pub(super) struct Endings {
     pub(super) endings: JobEndings,
     pub(super) caller: Caller,
-    pub(super) desk: Desk,
+    pub(super) budget: ResponseBudget,
     pub(super) until: Instant,
     pub(super) stop: CancellationToken,
 }
 
-pub(super) fn put_problem(out: &mut Vec<u8>, id: &JobId, error: &ApiError) {
+/// The lines of jobs that cannot be followed. They are far longer than the request, so each is made when it is sent.
+pub(super) fn refusals(
+    ids: impl Iterator<Item = JobId> + Send,
+    error: ApiError,
+) -> impl Stream<Item = Bytes> + Send {
+    stream::iter(ids)
+        .chunks(REFUSALS_PER_CHUNK)
+        .map(move |ids| {
+            let mut out = Vec::new();
+            ids.iter().for_each(|id| put_problem(&mut out, id, &error));
+            out.into()
+        })
+}
+
+fn put_problem(out: &mut Vec<u8>, id: &JobId, error: &ApiError) {
     out.extend_from_slice(b"{\"id\":");
     put(out, id);
     out.extend_from_slice(b",\"problem\":");
@@ -71,7 +86,7 @@ impl Endings {
             {
                 put_ending(&mut out, Some(ending));
             }
-            let mut room = self.desk.take(0).await.ok()?;
+            let mut room = self.budget.take(0).await.ok()?;
             // What is announced does not wait for the reads of other jobs.
             if out.is_empty() {
                 let sees_errors = |topic: Option<&TopicName>| sees_errors(&self.caller, topic);
@@ -83,7 +98,7 @@ impl Endings {
                 }
             }
             if !out.is_empty() {
-                return self.desk.hand_out(room, out.into()).ok();
+                return self.budget.hand_out(room, out.into()).ok();
             }
         }
         None

@@ -13,7 +13,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::callers::shown;
 use crate::codec::body::flowing;
-use crate::conn::response_budget::Desk;
+use crate::conn::pages::problem_event;
+use crate::conn::response_budget::ResponseBudget;
 use crate::error::ApiError;
 use pilgrimage_api::v1::SSE;
 use pilgrimage_broker::jobs::{JobEvent, JobEvents};
@@ -29,7 +30,7 @@ const RETRY_AFTER_END_MS: u32 = 24 * 3_600_000;
 
 struct Flow {
     events: JobEvents,
-    desk: Desk,
+    budget: ResponseBudget,
     is_page: bool,
     stop: CancellationToken,
 }
@@ -38,13 +39,13 @@ struct Flow {
 pub(super) fn respond(
     events: JobEvents,
     last_event_id: Option<&str>,
-    desk: Desk,
+    budget: ResponseBudget,
     is_page: bool,
     stop: CancellationToken,
 ) -> Response {
     let flow = Box::new(Flow {
         events,
-        desk,
+        budget,
         is_page,
         stop,
     });
@@ -52,12 +53,7 @@ pub(super) fn respond(
         let mut flow = flow?;
         match flow.chunk().await {
             Ok(chunk) => chunk.map(|(chunk, is_last)| (chunk, (!is_last).then_some(flow))),
-            Err(error) => Some((
-                [b"event: problem\ndata: ", &error.to_json()[..], b"\n\n"]
-                    .concat()
-                    .into(),
-                None,
-            )),
+            Err(error) => Some((problem_event(&error.to_json()).into(), None)),
         }
     });
     // By the standard, a stream's first event clears the client's position unless it has an id.
@@ -78,15 +74,15 @@ impl Flow {
     async fn chunk(&mut self) -> Result<Option<(Bytes, bool)>, ApiError> {
         let heartbeat = Instant::now() + HEARTBEAT;
         while Instant::now() < heartbeat {
-            let mut room = self.desk.take(JobEvents::STEP_BYTES).await?;
+            let mut room = self.budget.take(JobEvents::STEP_BYTES).await?;
             match room.run(self.events.step()).await? {
                 Some(events) if events.is_empty() => {}
                 Some(events) => {
                     let (is_last, mut out) =
                         (matches!(events.last(), Some(JobEvent::End(_))), Vec::new());
                     events.into_iter().for_each(|it| self.render(it, &mut out));
-                    self.desk.cover(&mut room, out.len())?;
-                    return Ok(Some((self.desk.hand_out(room, out.into())?, is_last)));
+                    self.budget.cover(&mut room, out.len())?;
+                    return Ok(Some((self.budget.hand_out(room, out.into())?, is_last)));
                 }
                 None => {
                     drop(room);

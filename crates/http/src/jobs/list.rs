@@ -9,7 +9,7 @@ use super::callers::{respond, sees_errors};
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::query;
-use crate::conn::response_budget::Desk;
+use crate::conn::response_budget::ResponseBudget;
 use crate::consume::messages::page_start;
 use crate::consume::queues::{ROOM, defaults};
 use crate::error::ApiError;
@@ -52,12 +52,12 @@ fn states(text: &str) -> Result<Vec<JobFilter>, ApiError> {
 /// It needs `read` on the queue's topics, and for `last_error` also on its dead-letter topic.
 ///
 /// With `state` or `key`, the newest job comes first, and each has its input, its result and its times. That also needs
-/// `read` on `QUEUE.results`. If no worker has created the queue yet, the records of its topic are listed as waiting.
+/// `read` on `QUEUE.results`. If the queue does not exist, the records of its topic are listed as waiting.
 #[utoipa::path(get, path = "/v1/queues/{group}/jobs", tag = "Jobs",
     params(("group" = String, Path, description = "Name of the queue"), JobListParams),
     responses(
         (status = 200, body = JobList),
-        (status = 409, description = "The cluster level is below 8, or below 9 with `state` or `key`", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The name is that of a consumer group", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn list_jobs(
     app: AdmittedApp,
@@ -65,7 +65,7 @@ pub(crate) async fn list_jobs(
     Params(params): Params<JobListParams>,
     uri: Uri,
     caller: Caller,
-    desk: Desk,
+    budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
     let is_search = params.state.is_some() || params.key.is_some();
     let (states, limit) = (
@@ -80,13 +80,13 @@ pub(crate) async fn list_jobs(
         Err(error) if is_search && error.code() == Code::GroupNotFound => defaults(&queue)?,
         settings => settings?,
     };
-    let mut topics = Vec::from_iter(settings.topics.iter().cloned());
-    if is_search {
-        topics.push(results_topic(&queue)?);
+    let topics = Vec::from_iter(settings.topics.iter().cloned());
+    match is_search {
+        true => caller.require_jobs(topics, results_topic(&queue)?).await?,
+        false => caller.require_reads(topics).await?,
     }
-    caller.require_reads(topics).await?;
     let sees_errors = sees_errors(&caller, settings.dead_letter.as_ref());
-    let mut room = desk.take(ROOM).await?;
+    let mut room = budget.take(ROOM).await?;
     let page = if is_search {
         let query = JobQuery {
             states,
@@ -102,5 +102,5 @@ pub(crate) async fn list_jobs(
         room.run(app.jobs.list(&queue, from, limit, sees_errors))
             .await?
     };
-    respond(&desk, room, &page)
+    respond(&budget, room, &page)
 }

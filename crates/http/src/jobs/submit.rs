@@ -8,22 +8,22 @@ use axum::http::header::{self, HeaderValue};
 use axum::http::request::Parts;
 use axum::response::Response;
 use bytes::Bytes;
-use futures_util::stream::{self, StreamExt};
+use futures_util::stream::{self, Stream, StreamExt};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 use utoipa::IntoParams;
 
-use super::endings::{Endings, put_problem};
+use super::endings::{Endings, refusals};
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::body::flowing;
 use crate::codec::growth::Growth;
 use crate::codec::json_splitter::Form;
 use crate::codec::text::as_utf8;
-use crate::conn::holding::{closes, leave_room_for_workers};
-use crate::conn::response_budget::Desk;
+use crate::conn::holding::{close_after, closes, keep_while_streamed, leave_room_for_workers};
+use crate::conn::response_budget::ResponseBudget;
 use crate::error::ApiError;
 use crate::extract::{Params, expect_json, group_name, parse, path_param, wait, within};
 use crate::produce::copies::place_list_by_key;
@@ -80,7 +80,10 @@ fn parse_ids(list: &RawValue) -> Result<Vec<JobId>, ApiError> {
 /// `ids` get such lines too, also without `wait` if they have ended. The response ends after the last job, after `wait`,
 /// or when the node stops, so send the ids that are left again.
 ///
-/// Submitting needs `write` on the topic, and works as `POST /v1/topics/{topic}/records`. Following a job needs the
+/// Submitting needs `write` on the topic, and works as `POST /v1/topics/{topic}/records`. It creates a missing queue,
+/// which takes the settings of its first worker or `PUT`. For a topic of another name, that needs `read` or `create` on the queue.
+///
+/// Following a job needs the
 /// rights of reading it. If those are missing or too many callers wait, new jobs are still stored, and get a `problem`.
 #[utoipa::path(post, path = "/v1/queues/{group}/jobs", tag = "Jobs",
     params(
@@ -100,7 +103,7 @@ pub(crate) async fn submit_jobs(
     app: AdmittedApp,
     Params(params): Params<SubmitParams>,
     caller: Caller,
-    desk: Desk,
+    budget: ResponseBudget,
     request: Request,
 ) -> Result<Response, ApiError> {
     let (mut parts, body) = request.into_parts();
@@ -110,7 +113,8 @@ pub(crate) async fn submit_jobs(
     let wait = wait.unwrap_or_default();
     let topic = TopicName::try_from(params.topic.as_deref().unwrap_or(queue.as_str()))?;
     expect_json(&parts.headers)?;
-    let (bytes, _share) = (app.read_body(&parts.headers, body, limits::JSON_BODY_BYTES)).await?;
+    let (bytes, body_share) =
+        (app.read_body(&parts.headers, body, limits::JSON_BODY_BYTES)).await?;
     let bytes = as_utf8(bytes)?;
     let Submission { jobs, ids } = parse(&bytes)?;
     let earlier = ids.map_or(Ok(Vec::new()), parse_ids)?;
@@ -138,7 +142,7 @@ pub(crate) async fn submit_jobs(
         .await
         .map(Some),
     };
-    let (stored, mut endings) = match (new, endings) {
+    let (stored, endings) = match (new, endings) {
         (Some(new), endings) => (new.append(&app, &parts, params.encode).await?, endings),
         (None, Err(refusal)) => return Ok(closes(refusal, parts.version)),
         (None, endings) => (Stored::default(), endings),
@@ -150,47 +154,49 @@ pub(crate) async fn submit_jobs(
         &Vec::from_iter(stored.jobs.iter().map(|it| &it.0)),
     );
     first.extend_from_slice(b"}\n");
+    let first = Bytes::from(first);
     let new = if wait.is_zero() {
         Vec::new()
     } else {
         stored.jobs
     };
-    match &mut endings {
-        Ok(Some(endings)) if stored.are_known => {
-            endings.add_new(new);
+    let mut response = match endings {
+        Ok(None) => Response::new(Body::from(first)),
+        Ok(Some(mut endings)) => {
+            if stored.are_known {
+                endings.add_new(new);
+            } else {
+                new.into_iter().for_each(|it| endings.add_earlier(it.0));
+            }
             earlier.into_iter().for_each(|id| endings.add_earlier(id));
-        }
-        Ok(Some(endings)) => {
-            (new.into_iter().map(|it| it.0).chain(earlier)).for_each(|id| endings.add_earlier(id))
-        }
-        Ok(None) => {}
-        Err(refusal) => (new.iter().map(|it| &it.0).chain(&earlier))
-            .for_each(|id| put_problem(&mut first, id, refusal)),
-    }
-    let first = Bytes::from(first);
-    let mut response = Response::new(match endings {
-        Ok(Some(endings)) => {
             let rest = Endings {
                 endings,
                 caller,
-                desk,
+                budget,
                 until: Instant::now() + wait,
                 stop: app.shared.stop.clone(),
             };
-            flowing(
-                stream::iter([first])
-                    .chain(rest.chunks())
-                    .map(Ok::<_, Infallible>),
-            )
+            lines(first, rest.chunks())
         }
-        Ok(None) | Err(_) => Body::from(first),
-    });
+        Err(refusal) => {
+            let ids = new.into_iter().map(|it| it.0).chain(earlier);
+            let mut response = lines(first, refusals(ids, refusal.clone()));
+            close_after(&refusal, &mut response, parts.version);
+            // The ids stay in memory until their lines are sent.
+            keep_while_streamed(keep_while_streamed(response, stored.share), body_share)
+        }
+    };
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(NDJSON));
     // Keeps proxies from holding the first line back.
     headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     put_replayed(&mut response, stored.is_replayed);
     Ok(response)
+}
+
+fn lines(first: Bytes, rest: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+    let chunks = stream::iter([first]).chain(rest);
+    Response::new(flowing(chunks.map(Ok::<_, Infallible>)))
 }
 
 /// Checks the rights and the memory to follow so many jobs of these topics.
@@ -203,11 +209,10 @@ async fn listen(
     count: usize,
 ) -> Result<JobEndings, ApiError> {
     (caller.require(Operation::Describe, Resource::Group(queue.clone()))).await?;
-    topics.push(results_topic(queue)?);
     topics.sort_unstable();
-    caller.require_reads(topics).await?;
+    caller.require_jobs(topics, results_topic(queue)?).await?;
     leave_room_for_workers(&app.budgets, parts.version)?;
-    Ok(app.jobs.endings(queue, count).await?)
+    Ok(app.jobs.endings(queue, count)?)
 }
 
 /// The jobs of a request that its caller may submit.
@@ -215,7 +220,7 @@ struct NewJobs {
     topic: TopicName,
     records: Vec<Addressed>,
     once: Once,
-    _share: Share,
+    share: Share,
 }
 
 #[derive(Default)]
@@ -225,6 +230,8 @@ struct Stored {
     /// Whether they are new, and are stored with those keys.
     are_known: bool,
     is_replayed: bool,
+    /// The memory of their decoded records.
+    share: Share,
 }
 
 impl NewJobs {
@@ -244,7 +251,7 @@ impl NewJobs {
         let common = CommonHeaders::without_event(&parts.headers)?;
         let decoding =
             Growth::new(app, common.size()).decode(|keep| Form::Records.whole(&list, keep));
-        let ((mut records, _), _share) = decoding.await?;
+        let ((mut records, _), share) = decoding.await?;
         if records.is_empty() {
             return Ok(None);
         }
@@ -257,14 +264,14 @@ impl NewJobs {
             ));
         }
         caller.require_write(&app.features, &topic).await?;
-        app.jobs.check_topic(queue, &topic).await?;
+        app.jobs.admit(queue, &topic, caller.user()).await?;
         place_list_by_key(app, &topic, &mut records, &list).await?;
         records.iter_mut().for_each(|it| common.add_to(&mut it.1));
         Ok(Some(Self {
             topic,
             records,
             once,
-            _share,
+            share,
         }))
     }
 
@@ -294,6 +301,7 @@ impl NewJobs {
             jobs: ids.zip(keys).collect(),
             are_known: !produced.replayed && !encode,
             is_replayed: produced.replayed,
+            share: self.share,
         })
     }
 }

@@ -10,6 +10,7 @@ use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::growth::Growth;
 use crate::consume::actions::token;
+use crate::consume::completions::value_or_error;
 use crate::error::ApiError;
 use crate::extract::{Group, expect_json, parse, within};
 use crate::produce::idempotency::once;
@@ -74,7 +75,7 @@ async fn read<T: DeserializeOwned>(
     responses(
         (status = 204, description = "The values are stored"),
         (status = 404, description = "There is no such job", body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "The job was cancelled, delivered again or finished, or the cluster level is below 8", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The job was cancelled, delivered again or finished", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn add_job_progress(
     app: AdmittedApp,
@@ -107,6 +108,12 @@ async fn add_progress(
         }
         once => once,
     };
+    // Workers send no values before their first acquire, to learn what every result would meet.
+    if values.is_empty() {
+        app.jobs
+            .check_results_topic(&results_topic(&queue)?)
+            .await?;
+    }
     app.count_written(|| submitted.bytes);
     app.jobs
         .add_progress((&queue, &id), token, values, once)
@@ -119,14 +126,15 @@ async fn add_progress(
 /// The result is appended to the topic `QUEUE.results`, on which it needs `write`, with the key `ID/result`. A retry
 /// with the same token and value succeeds again. After a refusal, the job is still locked.
 ///
-/// It responds once that topic has the result. The list `complete` of an acknowledgement is faster, and takes many results.
+/// It responds once that topic has the result. If the topic is unavailable, it fails with `ack_timeout`, but the job
+/// is done and its result is appended later. The list `complete` of an acknowledgement is faster, and takes many results.
 #[utoipa::path(post, path = "/v1/queues/{group}/jobs/{id}/result", tag = "Jobs",
     params(("group" = String, Path, description = "Name of the queue"), JobPath),
     request_body = JobResult,
     responses(
         (status = 204, description = "The job is done, and has this result"),
         (status = 404, description = "There is no such job", body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "The job was cancelled, delivered again or finished, or the cluster level is below 8", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The job was cancelled, delivered again or finished", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn store_job_result(
     app: AdmittedApp,
@@ -141,7 +149,7 @@ pub(crate) async fn store_job_result(
     let completion = Completion {
         id,
         token,
-        value: submitted.body.value,
+        value: value_or_error(submitted.body.value, submitted.body.error)?,
         has_progress: true,
     };
     app.jobs.store_result(&queue, completion).await?;

@@ -6,13 +6,13 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
 use utoipa::IntoParams;
 
+use crate::AdmittedApp;
 use crate::codec::cloudevents;
 use crate::error::ApiError;
-use crate::extract::duration;
-use pilgrimage_api::v1::{HEADER_PARTIAL_WAIT, HEADER_PREFIX};
-use pilgrimage_broker::short_delays;
+use crate::extract::{duration, group_name};
+use pilgrimage_api::v1::{HEADER_PARTIAL_WAIT, HEADER_PREFIX, HEADER_QUEUE};
 use pilgrimage_core::record::{Record, TRACEPARENT, TRACESTATE, TraceContext, says_when};
-use pilgrimage_core::types::{Code, limits};
+use pilgrimage_core::types::{Code, TopicName, limits};
 
 /// The memory of a record's header besides its name and value.
 const OVERHEAD_BYTES: usize = 64;
@@ -35,8 +35,6 @@ impl CommonHeaders {
                 None if says_when(name) => (name, Bytes::copy_from_slice(value.as_bytes())),
                 None => continue,
             };
-            // A stream can respond before its first record.
-            short_delays::inspect(name, &value);
             kept.push((name.to_owned(), value));
         }
         Ok(Self(kept))
@@ -78,10 +76,6 @@ impl CommonHeaders {
 
     /// Appends them to the record's own headers.
     pub(crate) fn add_to(&self, record: &mut Record) {
-        // Those of a transaction are validated by another task.
-        for (name, value) in &record.headers {
-            short_delays::inspect(name, value);
-        }
         record.headers.extend_from_slice(&self.0);
     }
 }
@@ -102,6 +96,29 @@ pub(crate) fn partial_wait(headers: &HeaderMap) -> Result<Option<Duration>, ApiE
     let text = value.map(|it| String::from_utf8_lossy(it.as_bytes()));
     text.map(|it| duration("Pilgrimage-Partial-Wait", &it, Duration::from_secs(60)))
         .transpose()
+}
+
+/// For a client that submits jobs as plain records.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[allow(dead_code, reason = "describes the header that `admit_jobs` reads")]
+pub(crate) struct QueueHeaders {
+    /// The queue whose jobs the records are. As in `POST /v1/queues/{group}/jobs`, a topic that it does not consume is
+    /// refused, and a missing queue is created.
+    #[param(rename = "Pilgrimage-Queue")]
+    queue: Option<String>,
+}
+
+pub(crate) async fn admit_jobs(
+    app: &AdmittedApp,
+    topic: &TopicName,
+    headers: &HeaderMap,
+) -> Result<(), ApiError> {
+    let Some(name) = headers.get(const { HeaderName::from_static(HEADER_QUEUE) }) else {
+        return Ok(());
+    };
+    let queue = group_name(String::from_utf8_lossy(name.as_bytes()).into_owned())?;
+    Ok(app.jobs.admit(&queue, topic, app.user.as_deref()).await?)
 }
 
 /// The W3C Trace Context.

@@ -11,16 +11,17 @@ mod tally;
 
 pub(crate) use tally::LineRange;
 
+use std::time::Duration;
+
 use axum::body::Body;
 use axum::http::header::{self, HeaderMap, HeaderValue};
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::unfold;
-use serde::Serialize;
 
 use self::appends::{Appends, Origin, Ready};
-use self::dead_letters::{RefusedLine, bundles, record_bytes};
+use self::dead_letters::{LETTER_BYTES, RefusedLine, bundles, record_bytes};
 use self::lines::{Line, Lines, too_long, uncounted_bytes};
 use super::copies::place_by_key;
 use super::headers::{CommonHeaders, trace};
@@ -30,14 +31,16 @@ use super::records::{ProduceParams, address};
 use crate::AdmittedApp;
 use crate::auth::watched::EndsWithRequestBody;
 use crate::codec::accept::prefers_to_json;
-use crate::codec::body::flowing;
+use crate::codec::body::{announced_length, flowing};
 use crate::codec::content_encoding::is_compressed;
 use crate::codec::json_in::{record_of_line, value_of_line};
 use crate::codec::pieces::Pieces;
 use crate::error::ApiError;
 use crate::warnings::Warning;
-use pilgrimage_api::v1::{Ack, Addressed, DeadLetterAck, DeadLetterAckFields, NDJSON, StreamAck};
-use pilgrimage_broker::budget::{DECODED_RECORD_BYTES, Share, header_memory};
+use pilgrimage_api::v1::{Ack, Addressed, NDJSON, StreamAck};
+use pilgrimage_broker::budget::{
+    DECODED_RECORD_BYTES, Exhausted, SMALL_BYTES, Share, header_memory,
+};
 use pilgrimage_broker::{Once, Produce, ProduceError, Staged};
 use pilgrimage_core::record::{TraceContext, hash_key};
 use pilgrimage_core::types::{Acks, Code, Offset, Outcome, Partition, TopicName};
@@ -48,6 +51,8 @@ const GROUP_BYTES: usize = 1024 * 1024;
 const GROUP_LINES: usize = 1000;
 /// Groups that wait or are appended at once.
 const GROUPS: usize = 4;
+/// How long a stream may wait to begin.
+const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Lines that are appended together.
 #[derive(Default)]
@@ -77,13 +82,6 @@ impl Group {
 
 /// Why the body is not taken further, and the line that is to blame, if one is.
 type Refused = (ApiError, Option<u64>);
-
-#[derive(Serialize)]
-#[serde(untagged)]
-enum Acknowledgement {
-    Plain(StreamAck),
-    WithDeadLetters(DeadLetterAck),
-}
 
 /// A body on its way into the log.
 struct Intake {
@@ -144,10 +142,16 @@ impl Intake {
         let line = match self.lines.next(&self.app).now_or_never() {
             Some(line) => line,
             None if self.key.is_none() && self.group.len() != 0 => return self.end_group().await,
-            None => tokio::select! {
-                line = self.lines.next(&self.app) => line,
-                () = self.appends.settle(), if self.appends.pending() != 0 => return Ok(()),
-            },
+            None => {
+                // A stream whose client pauses must not keep the share of its turn.
+                if self.group.memory <= uncounted_bytes(&self.app) {
+                    self.lines.group_share = Share::default();
+                }
+                tokio::select! {
+                    line = self.lines.next(&self.app) => line,
+                    () = self.appends.settle(), if self.appends.pending() != 0 => return Ok(()),
+                }
+            }
         };
         let blame = |error: ApiError| {
             // A client leaves out the line that is named, so a lack of rights, memory or time names none.
@@ -193,8 +197,9 @@ impl Intake {
                 group.texts.extend(keeps_refused.then_some(line.text));
             }
             Err(why) if keeps_refused => {
-                group.memory += DECODED_RECORD_BYTES + why.problem().detail.len();
-                group.refused.push(RefusedLine { number, line, why });
+                let refused = RefusedLine::new(number, line, why, &self.topic);
+                group.memory += refused.memory();
+                group.refused.push(refused);
             }
             Err(why) => return Err((why, Some(number))),
         }
@@ -258,6 +263,10 @@ impl Intake {
             Some(_) => self.stage_valid(&mut group, &how).await?,
             None => Some(self.stage_all(&mut group, &how).await?),
         };
+        // Lines that the topic has refused have grown by now, so later groups wait for longer.
+        if memory < group.memory {
+            share.add(self.lines.requests.charge(group.memory - memory));
+        }
         let ready = Ready {
             parts: Vec::from_iter(staged),
             last_line: self.line,
@@ -350,7 +359,9 @@ impl Intake {
                 from: 0,
                 continues: false,
             };
-            group.refused.push(RefusedLine { number, line, why });
+            let refused = RefusedLine::new(number, line, why, &self.topic);
+            group.memory += refused.memory();
+            group.refused.push(refused);
         }
         group.refused.sort_by_key(|it| it.number);
         Ok(staged.map(|staged| (staged, self.origin(valid))))
@@ -368,7 +379,11 @@ impl Intake {
         let start = refused.first().map(|it| (it.number, it.line.from));
         let (first_line, from) = start.unwrap_or_default();
         let sent: usize = refused.iter().map(|it| it.line.text.len()).sum();
+        let lines = refused.len();
         let bundles = bundles(refused, &self.topic, record_bytes);
+        // The group's share covers one record for each line, but a long line has many.
+        let parts: usize = bundles.iter().map(|it| it.records.len()).sum();
+        let _parts = (self.lines.requests).charge(parts.saturating_sub(lines) * LETTER_BYTES);
         app.count_written(|| {
             bundles
                 .iter()
@@ -440,7 +455,7 @@ impl Intake {
         }
     }
 
-    fn acknowledgement(&mut self, done: bool) -> Result<(Ack, Acknowledgement), ApiError> {
+    fn acknowledgement(&mut self, done: bool) -> Result<(Ack, StreamAck), ApiError> {
         let durability = self.durability().map_err(|it| self.problem((it, None)))?;
         let tally = &mut self.appends.tally;
         let stream = StreamAck {
@@ -451,21 +466,9 @@ impl Intake {
                 .collect(),
             durability,
             done,
+            dead_lettered: self.params.dead_letter.as_ref().map(|_| tally.dead_letters),
         };
-        let acknowledgement = match self.params.dead_letter {
-            Some(_) => {
-                let dead_lettered = tally.dead_letters;
-                Acknowledgement::WithDeadLetters(
-                    DeadLetterAckFields {
-                        stream,
-                        dead_lettered,
-                    }
-                    .into(),
-                )
-            }
-            None => Acknowledgement::Plain(stream),
-        };
-        Ok((durability, acknowledgement))
+        Ok((durability, stream))
     }
 }
 
@@ -474,14 +477,30 @@ fn is_about_request(error: &ProduceError, params: &ProduceParams) -> bool {
     matches!(error, ProduceError::Partition(it) if Some(it.partition) == params.partition.map(Partition))
 }
 
-/// Appends the lines of a body.
+/// While other writers wait for memory, waits for that of the stream's first group. A crowd that waited with their first
+/// lines read and parsed would hold more than the limit has for their connections.
+pub(crate) async fn await_turn(app: &AdmittedApp, headers: &HeaderMap) -> Result<Share, ApiError> {
+    let is_small = announced_length(headers).is_some_and(|it| it <= SMALL_BYTES as u64);
+    let requests = app.requests();
+    if is_small || !requests.is_limited() || requests.try_take(uncounted_bytes(app)).is_ok() {
+        return Ok(Share::default());
+    }
+    // One at a time, so that the streams that have begun finish before the whole crowd begins.
+    let turn = async {
+        let _next = app.shared.next_stream.of_caller().take(1).await;
+        requests.take(GROUP_BYTES).await
+    };
+    let turn = tokio::time::timeout(TURN_TIMEOUT, turn).await;
+    turn.map_err(|_| Exhausted::Requests.into())
+}
+
+/// Appends the lines of a body, which comes with the share of its [turn](await_turn).
 pub(crate) async fn produce(
     app: AdmittedApp,
     topic: TopicName,
     params: ProduceParams,
     key: Option<String>,
-    headers: &HeaderMap,
-    body: Body,
+    (headers, body, turn): (&HeaderMap, Body, Share),
 ) -> Result<Response, ApiError> {
     if params.expected_offset.is_some() && params.acks.acks() == Acks::None {
         // Where the first lines end is where the next ones have to begin.
@@ -512,6 +531,7 @@ pub(crate) async fn produce(
         body_ended: false,
         at_once: 1,
     };
+    intake.lines.group_share = turn;
     if prefers_to_json(headers, NDJSON) {
         return Ok(answer_along(intake));
     }

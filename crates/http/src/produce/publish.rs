@@ -13,7 +13,7 @@ use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::forward::{Unnamed, pass_on};
-use super::headers::{CommonHeaders, TraceHeaders, partial_wait, trace};
+use super::headers::{CommonHeaders, QueueHeaders, TraceHeaders, admit_jobs, partial_wait, trace};
 use super::idempotency::{OnceHeaders, once, put_replayed};
 use crate::AdmittedApp;
 use crate::codec::content_encoding::is_compressed;
@@ -31,7 +31,7 @@ use pilgrimage_api::v1::{
 use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::{Acks, Placed, Produce, Produced};
 use pilgrimage_core::auth::Resource;
-use pilgrimage_core::record::{Format, Record, check_millis};
+use pilgrimage_core::record::{Format, Record, check_millis, is_json_document};
 use pilgrimage_core::types::{
     Code, Durability, Offset, Partition, Timestamp, TopicName, limits, parse_date,
 };
@@ -188,14 +188,15 @@ pub(crate) struct PublishParams {
 /// Publishes the body as one record, exactly as it is sent.
 ///
 /// The content type is stored and returned; JSON (`application/json`) stays JSON, and `text/*` stays text.
-/// JSON is stored in UTF-8 without a byte order mark. Headers `Pilgrimage-Header-NAME`, `deliver-after`,
+/// With the default content type of `curl -d`, an object or an array is JSON, and its bytes are kept.
+/// Other JSON is stored in UTF-8 without a byte order mark. Headers `Pilgrimage-Header-NAME`, `deliver-after`,
 /// `deliver-at` and CloudEvents' `ce-*` become headers of the record. A retry with the same
 /// `Idempotency-Key` gets the original response.
 ///
 /// CloudEvents are accepted in binary, structured and batch mode. The response to a batch has the position
 /// of its first event.
 #[utoipa::path(post, path = "/v1/topics/{topic}/publish", tag = "Records",
-    params(("topic" = String, Path, description = "Name of the topic"), PublishParams, OnceHeaders, TraceHeaders),
+    params(("topic" = String, Path, description = "Name of the topic"), PublishParams, OnceHeaders, QueueHeaders, TraceHeaders),
     request_body(content(
         (String = "text/plain"),
         ("application/json"),
@@ -225,6 +226,7 @@ pub(crate) async fn publish(
         (Some(CLOUDEVENT | CLOUDEVENT_BATCH), None) => Unnamed::Apart,
         _ => Unnamed::together(key.as_deref(), &once),
     };
+    admit_jobs(&app, &topic, request.headers()).await?;
     let request = match pass_on(&app, &topic, &mut params.partition, unnamed, request).await? {
         ControlFlow::Break(answer) => return Ok(answer),
         ControlFlow::Continue(request) => request,
@@ -332,7 +334,8 @@ fn record(headers: &HeaderMap, kind: Option<&str>, body: Bytes) -> Result<Record
     let (format, keep_type) = kind_of(kind, is_event, &body);
     let mut content_type = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let mut value = body.clone();
-    if format == Format::Json {
+    // Only a body that is declared as JSON may be changed or refused.
+    if format == Format::Json && keep_type {
         value = as_utf8(value)?;
         check_body(&value)?;
         if value != body {
@@ -362,8 +365,13 @@ fn kind_of(kind: Option<&str>, is_event: bool, value: &Bytes) -> (Format, bool) 
         Err(_) => Format::Binary,
     };
     match kind {
+        None | Some("") => (text_or_binary(), false),
         // What curl says of whatever it is given with -d.
-        None | Some("" | "application/x-www-form-urlencoded") => (text_or_binary(), false),
+        Some("application/x-www-form-urlencoded") => match std::str::from_utf8(value) {
+            Ok(text) if is_json_document(text) => (Format::Json, false),
+            Ok(_) => (Format::Text, false),
+            Err(_) => (Format::Binary, false),
+        },
         // An event may have a content type and no data.
         Some(_) if is_event && value.is_empty() => (Format::Binary, true),
         Some(json)

@@ -12,7 +12,9 @@ use utoipa::IntoParams;
 
 use super::copies::place_list_by_key;
 use super::forward::{Unnamed, pass_on};
-use super::headers::{CommonHeaders, PartialHeaders, TraceHeaders, trace};
+use super::headers::{
+    CommonHeaders, PartialHeaders, QueueHeaders, TraceHeaders, admit_jobs, trace,
+};
 use super::idempotency::{OnceHeaders, once, put_replayed};
 use super::ndjson;
 use super::publish::{AcksParam, acknowledge, acknowledge_holding, append, position, proof};
@@ -81,7 +83,7 @@ pub(crate) struct ProduceParams {
 /// and appends nothing. A retried NDJSON stream with the same key appends only the lines that were not
 /// appended before.
 #[utoipa::path(post, path = "/v1/topics/{topic}/records", tag = "Records",
-    params(("topic" = String, Path, description = "Name of the topic"), ProduceParams, OnceHeaders, PartialHeaders, TraceHeaders),
+    params(("topic" = String, Path, description = "Name of the topic"), ProduceParams, OnceHeaders, PartialHeaders, QueueHeaders, TraceHeaders),
     request_body(content(
         (ProduceRequest = "application/json"),
         (pilgrimage_api::v1::NewRecord = "application/x-ndjson"),
@@ -124,6 +126,7 @@ pub(crate) async fn produce(
         Box::pin(caller.require_write(&app.features, dead_letter)).await?;
         request = Request::from_parts(parts, body);
     }
+    admit_jobs(&app, &topic, request.headers()).await?;
     let request = match place(&app, &topic, &mut params, kind.as_deref(), request).await? {
         ControlFlow::Break(answer) => return Ok(answer),
         ControlFlow::Continue(request) => request,
@@ -149,7 +152,9 @@ pub(crate) async fn produce(
                     ));
                 }
             };
-            return Box::pin(ndjson::produce(app, topic, params, key, headers, body)).await;
+            let turn = Box::pin(ndjson::await_turn(&app, headers)).await?;
+            let lines = (headers, body, turn);
+            return Box::pin(ndjson::produce(app, topic, params, key, lines)).await;
         }
         Some(CLOUDEVENT) => {
             let (bytes, _share) = whole(&app, headers, body).await?;
@@ -246,7 +251,7 @@ async fn produce_list(
         let partition = params.partition.map(Partition);
         let (stamp, share) =
             Box::pin(read_into(&mut list, app, form, partition, (headers, body))).await?;
-        let produced = Box::pin(list.produce(&params.how(once(headers, stamp)?))).await?;
+        let produced = Box::pin(list.finish(&params.how(once(headers, stamp)?))).await?;
         return answer(app, topic, params, &produced, share);
     }
     let (bytes, _share) = whole(app, headers, body).await?;

@@ -11,7 +11,7 @@ struct Events(BufReader<tokio::net::TcpStream>);
 
 impl Events {
     async fn open(node: &Node, last: Option<&str>) -> Self {
-        Self::open_at(node, "/v1/groups/g/events?topics=t", last).await
+        Self::open_at(node, "/v1/groups/g/events?topics=t&commit=auto", last).await
     }
 
     async fn open_at(node: &Node, path: &str, last: Option<&str>) -> Self {
@@ -54,7 +54,7 @@ impl Events {
 async fn who_commits_by_itself_has_finished_only_what_it_has_committed() {
     let node = Node::start().await;
     publish(&node, "t", &["a", "b", "c"]).await;
-    let path = "/v1/groups/own/events?topics=t&commit=manual";
+    let path = "/v1/groups/own/events?topics=t";
     let mut own = Events::open_at(&node, path, None).await;
     let assignment = async {
         let mut line = String::new();
@@ -85,9 +85,43 @@ async fn who_commits_by_itself_and_comes_back_late_does_not_get_what_others_have
     let commit = json!({"commit": [{"topic": "t", "partition": 0, "offset": 3}]});
     let commit = node.post("/v1/groups/g/commit", JSON, commit.to_string());
     assert_eq!(commit.await.status, 204);
-    let path = "/v1/groups/g/events?topics=t&commit=manual";
+    let path = "/v1/groups/g/events?topics=t";
     let mut late = Events::open_at(&node, path, Some("0000000000000011.1;t/0:1")).await;
     assert_eq!(late.read(1).await[0].1, "d");
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reconnect_commits_the_event_that_it_names_unless_commits_are_manual() {
+    let node = Node::start().await;
+    publish(&node, "t", &["a", "b", "c"]).await;
+    for (group, query, lag) in [("usual", "", 2), ("manual", "&commit=manual", 3)] {
+        let path = format!("/v1/groups/{group}/events?topics=t{query}");
+        let first = Events::open_at(&node, &path, None).await.read(3).await;
+        let mut resumed = Events::open_at(&node, &path, Some(&first[0].0)).await;
+        assert_eq!(resumed.read(2).await, first[1..]);
+        let found = node.get(&format!("/v1/groups/{group}")).await;
+        assert_eq!(found.json()["lag"], lag, "{group}");
+    }
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reconnect_commits_the_partitions_that_are_neither_reassigned_nor_reset() {
+    let node = Node::start().await;
+    let headers = [("content-type", JSON)];
+    let made = node.ask("PUT", "/v1/topics/t", &headers, br#"{"partitions": 2}"#);
+    assert_eq!(made.await.status, 201);
+    let records = [0, 1].map(|it| json!({"partition": it, "value": it}));
+    post(&node, "/v1/topics/t/records", json!({"records": records})).await;
+    let path = "/v1/groups/g/events?topics=t";
+    let first = Events::open_at(&node, path, None).await.read(2).await;
+    let reset = br#"{"to": "earliest", "topic": "t", "partition": 1}"#;
+    let reset = node.ask("PUT", "/v1/groups/g/offsets", &headers, reset);
+    assert_eq!(reset.await.status, 200);
+    let mut resumed = Events::open_at(&node, path, Some(&first[1].0)).await;
+    assert_eq!(resumed.read(1).await[0].1, 1);
+    assert_eq!(node.get("/v1/groups/g").await.json()["lag"], 1);
     node.shutdown().await;
 }
 

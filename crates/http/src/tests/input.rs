@@ -270,13 +270,15 @@ async fn exact_reads_can_be_written_back() {
 async fn published_json_is_decoded_and_max_bytes_takes_a_unit() {
     let node = Node::start().await;
     let marked = utf16("[1]");
-    for body in [&b"\xef\xbb\xbf[1]"[..], &marked[..], &marked[2..]] {
+    for body in [&b"\xef\xbb\xbf[1]"[..], &marked[..]] {
         let published = node.post("/v1/topics/t/publish", JSON, body).await;
         assert_eq!(published.status, 200, "{published:?}");
     }
+    let unmarked = node.post("/v1/topics/t/publish", JSON, &marked[2..]).await;
+    assert!(unmarked.text().contains("byte order mark"), "{unmarked:?}");
     let records = stored(&node, "t/records?max_bytes=1MiB").await;
     let values: Vec<_> = records.iter().map(|r| r["value"].to_string()).collect();
-    assert_eq!(values, ["[1]"; 3]);
+    assert_eq!(values, ["[1]"; 2]);
     for (size, status) in [("1MiB", 200), ("1GiB", 400), ("many", 400)] {
         let poll = json!({"topics": ["t"], "max_bytes": size});
         let polled = send(&node, "POST", "/v1/groups/g/poll", &poll).await;

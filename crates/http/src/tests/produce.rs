@@ -39,6 +39,38 @@ async fn three_commands_lead_to_the_first_message_and_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_object_or_array_from_curl_is_json_and_keeps_its_bytes() {
+    let node = Node::start().await;
+    let form = "application/x-www-form-urlencoded";
+    let cases = [
+        (form, " {\"a\" : 1}\r\n", Some(json!({"a": 1}))),
+        (form, "[1]", Some(json!([1]))),
+        (form, "17", None),
+        (form, "\"a\"", None),
+        (form, "[INFO] started", None),
+        (form, "{} {}", None),
+        (form, r#"["\ud83d"]"#, None),
+        ("text/plain; charset=utf-8", "{}", None),
+    ];
+    for (offset, (kind, body, json)) in cases.into_iter().enumerate() {
+        let sent = node.post("/v1/topics/t/publish?partition=0", kind, body);
+        assert_eq!(sent.await.status, 200, "{body}");
+        let path = "/v1/topics/t/partitions/0/records";
+        let raw = node.get(&format!("{path}/{offset}")).await;
+        let kind = match json {
+            Some(_) => "application/json",
+            None => "text/plain; charset=utf-8",
+        };
+        assert_eq!(raw.text(), body);
+        assert_eq!(raw.header("content-type"), Some(kind));
+        let page = node.get(path).await.json();
+        let value = json.unwrap_or_else(|| body.into());
+        assert_eq!(page["records"][offset]["value"], value);
+    }
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_kind_of_value_comes_back_as_it_went_in() {
     let node = Node::start().await;
     let body = r#"{"records":[

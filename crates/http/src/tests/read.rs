@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use super::{Node, PATIENCE};
-use pilgrimage_api::v1::BATCHES;
+use pilgrimage_api::v1::{BATCHES, NDJSON};
 use pilgrimage_core::record::split_batches;
 use pilgrimage_core::types::{TopicName, TopicPatch};
 
@@ -298,7 +298,7 @@ async fn a_position_of_a_deleted_topic_is_none_in_the_topic_that_was_made_after_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_groups_events_go_on_behind_what_the_client_has_had_whatever_is_committed() {
     let node = node_with(r#"{"value":"a"},{"value":"b"},{"value":"c"}"#).await;
-    let path = "/v1/groups/g/events?topics=t";
+    let path = "/v1/groups/g/events?topics=t&commit=auto";
     let mut events = follow(&node, path, "").await;
     let first = line_with(&mut events, "id:").await;
     // All three were sent at once, and count as read once the connection has stood for a while.
@@ -404,4 +404,75 @@ async fn a_page_larger_than_what_is_held_at_once_comes_whole() {
     let path = "/v1/topics/t/partitions/0/records?max_bytes=67108864";
     let batches = split_batches(node.ask("GET", path, &accept, b"").await.body.into()).unwrap();
     assert_eq!(batches.len(), 12);
+}
+
+/// Writes records with these numbers and padding of so many bytes, to three partitions in turn. Even ones have the key `k`.
+async fn write_numbered(node: &Node, numbers: std::ops::Range<usize>, bytes: usize) {
+    for number in numbers {
+        let key = ["k", "other"][number % 2];
+        let value = json!({"n": number, "odd": number % 2, "pad": "x".repeat(bytes)});
+        let records = json!([{"partition": number % 3, "key": key, "value": value}]).to_string();
+        let sent = node.post("/v1/topics/t/records", "application/json", records);
+        assert_eq!(sent.await.status, 200);
+    }
+}
+
+fn numbers(page: &super::Answer) -> Vec<usize> {
+    let records = page.text().lines().map(serde_json::from_str::<Value>);
+    Vec::from_iter(records.map(|it| it.unwrap()["value"]["n"].as_u64().unwrap() as usize))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_page_of_lines_of_any_size_is_whole_and_names_the_next_position() {
+    let node = Node::start().await;
+    super::stream::create(&node, "t", json!({"partitions": 3})).await;
+    write_numbered(&node, 0..60, 100_000).await;
+    for (query, step, most) in [
+        ("max_bytes=64MiB", 1, 60),
+        ("max_bytes=64MiB&limit=25", 1, 25),
+        ("json=/odd:0", 2, 30),
+        ("key=k", 2, 30),
+        ("key=k&limit=17&wait=1ms", 2, 17),
+    ] {
+        let (mut from, mut all) = ("earliest".to_owned(), Vec::new());
+        while all.len() < 60 / step {
+            let path = format!("/v1/topics/t/records?{query}&from={from}");
+            let page = node.ask("GET", &path, &[("accept", NDJSON)], b"").await;
+            let found = numbers(&page);
+            assert_eq!(found.len(), most.min(60 / step - all.len()), "{query}");
+            from = page.header("pilgrimage-next").unwrap().to_owned();
+            all.extend(found);
+        }
+        // Only one key's records have an order across partitions.
+        if !query.starts_with("key") {
+            all.sort_unstable();
+        }
+        assert_eq!(all, Vec::from_iter((0..60).step_by(step)), "{query}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_page_of_lines_ends_at_its_next_position_although_the_topic_grows() {
+    let node = Node::start().await;
+    super::stream::create(&node, "t", json!({"partitions": 3})).await;
+    // More than the sockets hold, and unevenly spread, so that one partition reaches its end early.
+    write_numbered(&node, 0..2, 10).await;
+    for number in (3..90).step_by(3) {
+        write_numbered(&node, number..number + 1, 900_000).await;
+    }
+    let path = "/v1/topics/t/records?max_bytes=64MiB";
+    let mut stream = node.connect().await;
+    let head = format!("host: localhost\r\nconnection: close\r\naccept: {NDJSON}");
+    let request = format!("GET {path} HTTP/1.1\r\n{head}\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.unwrap();
+    stream.peek(&mut [0]).await.unwrap();
+    write_numbered(&node, 90..96, 10).await;
+    let first = super::Answer::read(&mut stream).await;
+    let path = format!("{path}&from={}", first.header("pilgrimage-next").unwrap());
+    let second = node.ask("GET", &path, &[("accept", NDJSON)], b"").await;
+    let [mut first, mut second] = [&first, &second].map(numbers);
+    first.sort_unstable();
+    second.sort_unstable();
+    assert_eq!(first, Vec::from_iter((0..2).chain((3..90).step_by(3))));
+    assert_eq!(second, Vec::from_iter(90..96));
 }

@@ -3,14 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use pilgrimage_tls::{Certificate, ServerVerifier};
 use rustls::ClientConfig;
-use rustls::crypto::ring;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::{Setting, SettingsError, Source, read_file};
 use crate::store::{Store, StoreError, certify};
-use crate::verify::{Parts, Verifier};
 
 const NAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
 const KEYSTORE_PASSWORD: &str = "ssl.keystore.password";
@@ -39,19 +38,16 @@ pub(super) fn read(source: &mut Source<'_>) -> Result<Arc<ClientConfig>, Setting
         }
     };
     let verifier = match truststore(source)? {
-        Some(roots) => Verifier::new(roots, true, checks_name),
+        Some(roots) => ServerVerifier::for_truststore(roots),
         None => {
             let problem = "is missing, and the system has no CA certificates; set it";
             let roots = pilgrimage_tls::system_roots()
                 .map_err(|_| source.error("ssl.truststore.location", problem))?;
-            Verifier::new(roots, false, checks_name)
+            ServerVerifier::new(roots)
         }
     };
-    let builder = ClientConfig::builder_with_provider(ring::default_provider().into())
-        .with_safe_default_protocol_versions()
-        .map_err(|cause| source.error("security.protocol", format!("needs TLS: {cause}")))?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
+    let builder = pilgrimage_tls::trusting(verifier.checking_name(checks_name))
+        .map_err(|cause| source.error("security.protocol", format!("needs TLS: {cause}")))?;
     Ok(Arc::new(match identity(source)? {
         Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
         None => builder.with_no_client_auth(),
@@ -93,7 +89,10 @@ fn truststore(
             .certificates
         }
     };
-    match certificates.iter().any(|it| Parts::parse(it).is_some()) {
+    match certificates
+        .iter()
+        .any(|it| Certificate::parse(it).is_some())
+    {
         true => Ok(Some(certificates)),
         false => Err(source.error(
             setting.name,
@@ -141,7 +140,7 @@ fn identity(source: &mut Source<'_>) -> Result<Option<CertifiedKey>, SettingsErr
             "has no private key; remove the setting if the brokers need no client certificate",
         ));
     };
-    // keytool ignores the key's own password when it writes PKCS12.
+    // As in Java, a key without a password of its own has that of its store.
     let key = (key.decrypt(&key_password.unwrap_or_default()))
         .or_else(|_| key.decrypt(&store_password.unwrap_or_default()))
         .map_err(|cause| unreadable(source, &setting, KEY_PASSWORD, cause))?;

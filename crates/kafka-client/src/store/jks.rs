@@ -1,9 +1,8 @@
 //! Java's own keystore format.
 
 use bytes::Buf;
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY as SHA1, SHA1_OUTPUT_LEN};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN, digest};
 
-use super::pbe::{hash, utf16};
 use super::{Key, Store, StoreError, need};
 
 const PRIVATE_KEY: u32 = 1;
@@ -12,7 +11,7 @@ const TRUSTED_CERTIFICATE: u32 = 2;
 pub(super) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, StoreError> {
     let (body, checksum) = need(bytes.split_last_chunk::<SHA1_OUTPUT_LEN>())?;
     let store = need(entries(body))?;
-    let expected = |password| hash(&SHA1, &[&utf16(password), b"Mighty Aphrodite", body]);
+    let expected = |password| sha1(&[&utf16(password), b"Mighty Aphrodite", body]);
     match password.is_none_or(|password| expected(password) == checksum) {
         true => Ok(store),
         false => Err(StoreError::Password),
@@ -28,7 +27,7 @@ fn entries(mut rest: &[u8]) -> Option<Store> {
         let (_alias, _created) = (field(rest, 2)?, rest.try_get_u64().ok()?);
         let certificates = match kind {
             PRIVATE_KEY => {
-                store.keys.push(Key::Encrypted(field(rest, 4)?));
+                store.keys.push(Key::Jks(field(rest, 4)?));
                 rest.try_get_u32().ok()?
             }
             TRUSTED_CERTIFICATE => 1,
@@ -56,11 +55,20 @@ pub(super) fn decrypt(data: &[u8], password: &str) -> Result<Vec<u8>, StoreError
     let (encrypted, checksum) = need(rest.split_last_chunk::<SHA1_OUTPUT_LEN>())?;
     let (password, mut stream, mut key) = (utf16(password), salt.to_vec(), Vec::new());
     for block in encrypted.chunks(SHA1_OUTPUT_LEN) {
-        stream = hash(&SHA1, &[&password, &stream]);
+        stream = sha1(&[&password, &stream]);
         key.extend(block.iter().zip(&stream).map(|(a, b)| a ^ b));
     }
-    match hash(&SHA1, &[&password, &key]) == checksum {
+    match sha1(&[&password, &key]) == checksum {
         true => Ok(key),
         false => Err(StoreError::Password),
     }
+}
+
+fn sha1(parts: &[&[u8]]) -> Vec<u8> {
+    let sum = digest(&SHA1_FOR_LEGACY_USE_ONLY, &parts.concat());
+    sum.as_ref().to_vec()
+}
+
+fn utf16(text: &str) -> Vec<u8> {
+    text.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }

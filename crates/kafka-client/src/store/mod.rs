@@ -1,17 +1,13 @@
 //! Reads keystores and truststores: JKS, PKCS12 and PEM. Nothing here does I/O.
-//!
-//! The libraries for these formats would turn on features of the ciphers that encrypt records.
 
 mod identity;
 mod jks;
-mod pbe;
 mod pkcs12;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use pilgrimage_core::text_file;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::der::{Der, SEQUENCE};
 pub(crate) use identity::certify;
 
 /// Why a store cannot be read.
@@ -28,23 +24,34 @@ fn need<T>(part: Option<T>) -> Result<T, StoreError> {
     part.ok_or(StoreError::Format)
 }
 
-/// A private key as it is stored. It is decrypted on demand, because a truststore may hold one with another password.
+/// The elements of a DER sequence.
+fn elements(sequence: &[u8]) -> Option<Vec<Vec<u8>>> {
+    yasna::parse_der(sequence, |it| {
+        it.collect_sequence_of(|element| element.read_der())
+    })
+    .ok()
+}
+
+/// The contents of the octet string at this index of a DER sequence.
+fn octets(sequence: &[u8], index: usize) -> Option<Vec<u8>> {
+    yasna::parse_der(elements(sequence)?.get(index)?, |it| it.read_bytes()).ok()
+}
+
+/// A private key as it is stored. It is decrypted on demand, because it may have a password of its own.
 pub(crate) enum Key {
     Plain(Vec<u8>),
     /// An `EncryptedPrivateKeyInfo` of PKCS #8.
     Encrypted(Vec<u8>),
+    /// The same, with the cipher of JKS.
+    Jks(Vec<u8>),
 }
 
 impl Key {
     pub(crate) fn decrypt(&self, password: &str) -> Result<PrivateKeyDer<'static>, StoreError> {
         let plain = match self {
             Self::Plain(bytes) => bytes.clone(),
-            Self::Encrypted(bytes) => {
-                let [scheme, data] = need(Der::parse(bytes).and_then(Der::children))?[..] else {
-                    return Err(StoreError::Format);
-                };
-                pbe::decrypt(scheme, data.contents, password)?
-            }
+            Self::Encrypted(bytes) => pkcs12::decrypt(bytes, password)?,
+            Self::Jks(bytes) => jks::decrypt(&need(octets(bytes, 1))?, password)?,
         };
         need(PrivateKeyDer::try_from(plain).ok())
     }
@@ -57,11 +64,12 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// Recognises the format by the contents. As in Java, the integrity is checked only if there is a password.
+    /// Recognises the format by the contents. As in Java, the integrity of JKS is checked only if there is a password.
     pub(crate) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Self, StoreError> {
         match bytes {
             [0xfe, 0xed, 0xfe, 0xed, ..] => jks::parse(bytes, password),
-            [SEQUENCE, 0x80..=0x84, ..] => pkcs12::parse(bytes, password),
+            // A long DER sequence.
+            [0x30, 0x80..=0x84, ..] => pkcs12::parse(bytes, password.unwrap_or_default()),
             _ => need(Self::parse_pem(&text_file::normalize_pem(bytes))),
         }
     }

@@ -1,72 +1,60 @@
-//! The PKCS12 format (RFC 7292), as keytool and OpenSSL write it.
+//! The PKCS12 format (RFC 7292), and the encrypted keys of PKCS #8.
 
-use ring::hmac;
+use p12_keystore::error::Error;
+use p12_keystore::{Pkcs12Archive, Pkcs12Limits};
+use yasna::models::ObjectIdentifier;
+use yasna::{DERWriter, Tag, construct_der};
 
-use super::{Key, Store, StoreError, need, pbe};
-use crate::der::{Der, OCTET_STRING};
+use super::{Key, Store, StoreError, need};
 
-const DATA: &str = "1.2.840.113549.1.7.1";
-const ENCRYPTED_DATA: &str = "1.2.840.113549.1.7.6";
-const KEY_BAG: &str = "1.2.840.113549.1.12.10.1.1";
-const ENCRYPTED_KEY_BAG: &str = "1.2.840.113549.1.12.10.1.2";
-const CERTIFICATE_BAG: &str = "1.2.840.113549.1.12.10.1.3";
+const VERSION: u8 = 3;
+const DATA: &[u64] = &[1, 2, 840, 113_549, 1, 7, 1];
+const ENCRYPTED_KEY_BAG: &[u64] = &[1, 2, 840, 113_549, 1, 12, 10, 1, 2];
 
-pub(super) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, StoreError> {
-    let file = need(Der::parse(bytes))?;
-    let body = need(file.at(&[1, 1, 0]).filter(|it| it.tag == OCTET_STRING))?;
-    let mac = file.at(&[2]).zip(password);
-    if mac.and_then(|(mac, password)| is_authentic(mac, body.contents, password)) == Some(false) {
-        return Err(StoreError::Password);
-    }
-    let mut store = Store::default();
-    for part in need(body.at(&[0]).and_then(Der::children))? {
-        let (kind, content) = need(typed(part))?;
-        let bags = match kind.as_str() {
-            DATA => content.contents.to_vec(),
-            ENCRYPTED_DATA => {
-                let (scheme, data) = need(content.at(&[1, 1]).zip(content.at(&[1, 2])))?;
-                pbe::decrypt(scheme, data.contents, password.unwrap_or_default())?
-            }
-            _ => return Err(StoreError::Format),
-        };
-        need(add_bags(&mut store, &bags))?;
-    }
-    Ok(store)
+fn open(bytes: &[u8], password: &str) -> Result<Pkcs12Archive, StoreError> {
+    // With scrypt, a small file could ask for a gigabyte of memory.
+    let limits = Pkcs12Limits::default().allow_scrypt(false);
+    Pkcs12Archive::from_pkcs12_with_limits(bytes, password, &limits).map_err(|cause| match cause {
+        // Without a MAC, a wrong password shows in what was decrypted.
+        Error::MacError(_)
+        | Error::UnpadError
+        | Error::Pkcs5Error(_)
+        | Error::InvalidPrivateKey => StoreError::Password,
+        _ => StoreError::Format,
+    })
 }
 
-/// An object identifier, and the value whose type it names.
-fn typed(element: Der<'_>) -> Option<(String, Der<'_>)> {
-    Some((element.at(&[0])?.oid()?, element.at(&[1, 0])?))
+pub(super) fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
+    let Pkcs12Archive { keys, certs, .. } = open(bytes, password)?;
+    Ok(Store {
+        certificates: Vec::from_iter(certs.iter().map(|it| it.cert.as_der().to_vec().into())),
+        keys: Vec::from_iter(keys.iter().map(|it| Key::Plain(it.key.as_der().to_vec()))),
+    })
 }
 
-fn add_bags(store: &mut Store, bags: &[u8]) -> Option<()> {
-    for bag in Der::parse(bags)?.children()? {
-        let (kind, value) = typed(bag)?;
-        match kind.as_str() {
-            KEY_BAG => store.keys.push(Key::Plain(value.whole.to_vec())),
-            ENCRYPTED_KEY_BAG => store.keys.push(Key::Encrypted(value.whole.to_vec())),
-            CERTIFICATE_BAG => store
-                .certificates
-                .push(typed(value)?.1.contents.to_vec().into()),
-            _ => {}
-        }
-    }
-    Some(())
+/// Decrypts an `EncryptedPrivateKeyInfo` as the only bag of a store. The crate `pkcs8` lacks the scheme PBE-SHA1-3DES,
+/// which Java 8 needs.
+pub(super) fn decrypt(key: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
+    let bags = list_of(|bag| typed(bag, ENCRYPTED_KEY_BAG, |it| it.write_der(key)));
+    let parts = list_of(|part| typed(part, DATA, |it| it.write_bytes(&bags)));
+    let store = construct_der(|store| {
+        store.write_sequence(|fields| {
+            fields.next().write_u8(VERSION);
+            typed(fields.next(), DATA, |it| it.write_bytes(&parts));
+        });
+    });
+    let keys = open(&store, password)?.keys;
+    Ok(need(keys.first())?.key.as_der().to_vec())
 }
 
-/// `None` for an unknown kind of MAC. A wrong password then shows when something is decrypted.
-fn is_authentic(mac: Der<'_>, body: &[u8], password: &str) -> Option<bool> {
-    let algorithm = pbe::hmac_of(mac.at(&[0, 0, 0])?)?;
-    let iterations = mac.at(&[2]).map_or(Some(1), pbe::iterations)?;
-    let (digest, salt) = (algorithm.digest_algorithm(), mac.at(&[1])?.contents);
-    let key = pbe::derive(
-        digest,
-        password,
-        salt,
-        iterations,
-        pbe::FOR_MAC,
-        digest.output_len(),
-    );
-    let key = hmac::Key::new(algorithm, &key);
-    Some(hmac::verify(&key, body, mac.at(&[0, 1])?.contents).is_ok())
+fn list_of(only: impl FnOnce(DERWriter<'_>)) -> Vec<u8> {
+    construct_der(|list| list.write_sequence(|elements| only(elements.next())))
+}
+
+/// Writes an object identifier, and the value whose type it names.
+fn typed(writer: DERWriter<'_>, kind: &[u64], value: impl FnOnce(DERWriter<'_>)) {
+    writer.write_sequence(|fields| {
+        fields.next().write_oid(&ObjectIdentifier::from_slice(kind));
+        fields.next().write_tagged(Tag::context(0), value);
+    });
 }

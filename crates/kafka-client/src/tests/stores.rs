@@ -17,6 +17,8 @@ fn every_format_gives_the_same_key_and_certificates() {
         ("keystore.p12", "store-secret", &chain),
         ("legacy.p12", "store-secret", &chain),
         ("encrypted-key.pem", "key-secret", &[]),
+        ("des3-key.pem", "key-secret", &[]),
+        ("legacy-key.pem", "key-secret", &[]),
     ] {
         let store = parse(name, Some("store-secret")).unwrap();
         assert_eq!(
@@ -27,10 +29,8 @@ fn every_format_gives_the_same_key_and_certificates() {
             (key.clone_key(), expected),
             "{name}"
         );
-        assert_eq!(
-            store.keys[0].decrypt("wrong").err(),
-            Some(StoreError::Password)
-        );
+        let wrong = parse(name, Some("wrong")).and_then(|it| it.keys[0].decrypt("wrong"));
+        assert_eq!(wrong.err(), Some(StoreError::Password), "{name}");
     }
     for name in ["truststore.jks", "truststore.p12"] {
         assert_eq!(
@@ -39,6 +39,11 @@ fn every_format_gives_the_same_key_and_certificates() {
         );
         assert_eq!(parse(name, Some("wrong")).err(), Some(StoreError::Password));
     }
+    let keystore = parse("keystore.jks", Some("store-secret")).unwrap();
+    assert_eq!(
+        keystore.keys[0].decrypt("wrong").err(),
+        Some(StoreError::Password)
+    );
     assert_eq!(certificates("truststore.jks"), chain[1..]);
     assert_eq!(
         parse("truststore.p12", None).err(),
@@ -67,7 +72,7 @@ fn a_truncated_store_is_refused_and_a_corrupt_one_does_not_panic() {
         store
             .certificates
             .iter()
-            .for_each(|it| drop(crate::verify::Parts::parse(it)));
+            .for_each(|it| drop(pilgrimage_tls::Certificate::parse(it)));
     }
 }
 

@@ -9,8 +9,7 @@ use std::str::FromStr;
 use crate::error::Failure;
 use pilgrimage_broker::KafkaAddress;
 use pilgrimage_core::types::{
-    CleanupPolicy, Compression, TimestampType, TopicConfig, TopicConfigPatch, UncleanElection,
-    limits,
+    CleanupPolicy, Compression, TimestampType, TopicConfig, TopicPatch, UncleanElection, limits,
 };
 use pilgrimage_kafka_wire::ErrorCode;
 
@@ -90,8 +89,8 @@ pub(crate) type Edit<'a> = (&'a str, i8, Option<&'a str>);
 pub(crate) fn patch<'a>(
     base: &TopicConfig,
     configs: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
-) -> Result<TopicConfigPatch, Failure> {
-    let (mut patch, mut max_lag) = (TopicConfigPatch::default(), None);
+) -> Result<TopicPatch, Failure> {
+    let (mut patch, mut max_lag) = (TopicPatch::default(), None);
     for (name, value) in configs {
         let value = value.ok_or_else(|| invalid(name, "needs a value"))?.trim();
         let set = match name {
@@ -101,30 +100,24 @@ pub(crate) fn patch<'a>(
         set.map_err(|why| invalid(name, why))?;
     }
     // As in Kafka, no more replicas must be in sync than the topic has.
-    if let Some(count) = &mut patch.settings.min_insync_replicas {
+    if let Some(count) = &mut patch.min_insync_replicas {
         *count = base.settings.replication_factor.min(*count);
     }
-    let policy = patch.cleanup.cleanup.unwrap_or(base.cleanup.cleanup);
-    if policy != CleanupPolicy::Delete || !patch.tier.tiered.unwrap_or(base.tier.tiered) {
+    let policy = patch.cleanup.unwrap_or(base.cleanup.cleanup);
+    if policy != CleanupPolicy::Delete || !patch.tiered.unwrap_or(base.tier.tiered) {
         // As in Kafka, these apply only to records that can leave the disk.
-        (
-            patch.tier.local_retention_ms,
-            patch.tier.local_retention_bytes,
-        ) = (None, None);
+        (patch.local_retention_ms, patch.local_retention_bytes) = (None, None);
     }
     if policy == CleanupPolicy::Compact {
         // Kafka ignores them too, and tools copy them from topic to topic.
-        (patch.settings.retention_ms, patch.settings.retention_bytes) = (None, None);
+        (patch.retention_ms, patch.retention_bytes) = (None, None);
     }
-    let segment_ms = patch
-        .settings
-        .segment_ms
-        .unwrap_or(base.settings.segment_ms);
+    let segment_ms = patch.segment_ms.unwrap_or(base.settings.segment_ms);
     if let Some(ms) = max_lag.filter(|ms| *ms < segment_ms) {
-        patch.settings.segment_ms = Some(ms);
+        patch.segment_ms = Some(ms);
     }
     // Kafka takes any positive time, and our least is 100 ms.
-    if let Some(ms @ 1..100) = &mut patch.settings.segment_ms {
+    if let Some(ms @ 1..100) = &mut patch.segment_ms {
         *ms = 100;
     }
     Ok(patch)
@@ -136,7 +129,7 @@ pub(crate) fn patch<'a>(
 /// Why one of them is not supported or out of range.
 pub fn topic_settings<'a>(
     configs: impl IntoIterator<Item = (&'a str, &'a str)>,
-) -> Result<TopicConfigPatch, String> {
+) -> Result<TopicPatch, String> {
     let (base, configs) = (TopicConfig::default(), configs.into_iter());
     let patch = patch(&base, configs.map(|(name, value)| (name, Some(value))));
     let patch = patch.map_err(|failure| failure.message)?;
@@ -155,53 +148,51 @@ fn kind_of(name: &str) -> Option<Kind> {
     Some(FURTHER.iter().find(|it| it.0 == name)?.1)
 }
 
-fn set(patch: &mut TopicConfigPatch, name: &str, value: &str) -> Result<(), &'static str> {
-    let (settings, cleanup, tier) = (&mut patch.settings, &mut patch.cleanup, &mut patch.tier);
+fn set(patch: &mut TopicPatch, name: &str, value: &str) -> Result<(), &'static str> {
     match name {
         "cleanup.policy" => {
             let policy = value.replace(' ', "").parse();
-            cleanup.cleanup =
-                Some(policy.map_err(|_| "must be delete, compact or compact,delete")?);
+            patch.cleanup = Some(policy.map_err(|_| "must be delete, compact or compact,delete")?);
         }
         "compression.type" => {
-            settings.compression = Some(match value {
+            patch.compression = Some(match value {
                 "producer" | "uncompressed" => Compression::Producer,
                 "gzip" | "lz4" | "snappy" | "zstd" => Compression::Zstd,
                 _ => return Err("must be producer, uncompressed, gzip, lz4, snappy or zstd"),
             });
         }
-        "delete.retention.ms" => cleanup.tombstone_retention_ms = Some(number(value)?),
+        "delete.retention.ms" => patch.tombstone_retention_ms = Some(number(value)?),
         "max.message.bytes" => {
-            settings.max_record_bytes = Some(limits::RECORD_BYTES_MAX.min(number(value)?))
+            patch.max_record_bytes = Some(limits::RECORD_BYTES_MAX.min(number(value)?))
         }
         "message.timestamp.type" => {
-            settings.timestamp_type = Some(match value {
+            patch.timestamp_type = Some(match value {
                 "CreateTime" => TimestampType::Create,
                 "LogAppendTime" => TimestampType::Append,
                 _ => return Err("must be CreateTime or LogAppendTime"),
             });
         }
-        "min.compaction.lag.ms" => cleanup.min_compaction_lag_ms = Some(number(value)?),
-        MIN_INSYNC => settings.min_insync_replicas = Some(number(value)?),
-        "retention.bytes" => settings.retention_bytes = Some(limit(value)?),
-        "retention.ms" => settings.retention_ms = Some(limit(value)?),
-        "segment.bytes" => settings.segment_bytes = Some(number(value)?),
-        "segment.ms" => settings.segment_ms = Some(number(value)?),
+        "min.compaction.lag.ms" => patch.min_compaction_lag_ms = Some(number(value)?),
+        MIN_INSYNC => patch.min_insync_replicas = Some(number(value)?),
+        "retention.bytes" => patch.retention_bytes = Some(limit(value)?),
+        "retention.ms" => patch.retention_ms = Some(limit(value)?),
+        "segment.bytes" => patch.segment_bytes = Some(number(value)?),
+        "segment.ms" => patch.segment_ms = Some(number(value)?),
         "unclean.leader.election.enable" => {
-            settings.unclean_election = Some(match boolean(value)? {
+            patch.unclean_election = Some(match boolean(value)? {
                 true => UncleanElection::Aggressive,
                 false => UncleanElection::Manual,
             });
         }
         // Either of these two keeps the topic out of the store, whatever the other says.
-        REMOTE_STORAGE => tier.tiered = Some(boolean(value)? && tier.tiered != Some(false)),
+        REMOTE_STORAGE => patch.tiered = Some(boolean(value)? && patch.tiered != Some(false)),
         NO_COPY => {
             if boolean(value)? {
-                tier.tiered = Some(false);
+                patch.tiered = Some(false);
             }
         }
-        LOCAL_BYTES => tier.local_retention_bytes = Some(local_limit(value)?),
-        LOCAL_MS => tier.local_retention_ms = Some(local_limit(value)?),
+        LOCAL_BYTES => patch.local_retention_bytes = Some(local_limit(value)?),
+        LOCAL_MS => patch.local_retention_ms = Some(local_limit(value)?),
         _ => match kind_of(name).ok_or("is not supported")? {
             Kind::Boolean => boolean(value).map(drop)?,
             Kind::Int => number::<i32>(value).map(drop)?,

@@ -13,7 +13,7 @@ use super::{
 use crate::codecs::TopicCodec;
 use crate::error::Failure;
 use crate::limits::CONFIG_BYTES;
-use pilgrimage_core::types::{Capability, Compression, Timestamp, TopicConfig, TopicConfigPatch};
+use pilgrimage_core::types::{Compression, Timestamp, TopicConfig, TopicPatch};
 use pilgrimage_kafka_wire::messages::IncrementalAlterConfigsRequestConfig as Operation;
 use pilgrimage_kafka_wire::{Compression as Codec, ErrorCode};
 
@@ -48,8 +48,8 @@ impl Overrides {
         Self(merged)
     }
 
-    /// Refuses too much text and, unless the cluster `can_store` them, the configs that only work when stored.
-    pub(crate) fn validate(&self, can_store: bool) -> Result<(), Failure> {
+    /// Refuses too much text.
+    pub(crate) fn validate(&self) -> Result<(), Failure> {
         let mut bytes = 0;
         for (name, value) in &self.0 {
             bytes += value.len();
@@ -57,13 +57,6 @@ impl Overrides {
                 return Err(invalid(
                     name,
                     &format!("exceeds the {CONFIG_BYTES} bytes for all values"),
-                ));
-            }
-            let is_tolerance = [MAX_AFTER, MAX_BEFORE, MAX_DIFFERENCE].contains(&name.as_str());
-            if is_tolerance && !can_store && value.parse() != Ok(i64::MAX) {
-                return Err(invalid(
-                    name,
-                    &Capability::ExtendedKafka.refusal(name).why(),
                 ));
             }
         }
@@ -140,8 +133,10 @@ impl TopicConfigs {
         tiered: Option<bool>,
         stored: Option<Arc<str>>,
     ) -> Self {
-        let mut replicas = TopicConfigPatch::default();
-        replicas.settings.replication_factor = Some(current.settings.replication_factor);
+        let replicas = TopicPatch {
+            replication_factor: Some(current.settings.replication_factor),
+            ..TopicPatch::default()
+        };
         let mut topic = Self {
             defaults: of_topic(
                 defaults
@@ -162,7 +157,7 @@ impl TopicConfigs {
         let actual = of_topic(&self.current);
         let hold = |configs: &[(&str, Option<&str>)]| {
             patch(&self.current, configs.iter().copied()).is_ok_and(|patch| {
-                let (wanted, tier) = (patch.tier, self.current.tier);
+                let (wanted, tier) = (patch.tier_patch(), self.current.tier);
                 wanted.tiered.is_none_or(|it| Some(it) == self.tiered)
                     && wanted
                         .local_retention_ms
@@ -188,8 +183,7 @@ impl TopicConfigs {
                 .filter(|it| hold(&[&overruling[..], &[*it]].concat())),
         );
 
-        let is_kept_out =
-            patch(&self.current, found.pairs()).is_ok_and(|it| it.tier.tiered.is_some());
+        let is_kept_out = patch(&self.current, found.pairs()).is_ok_and(|it| it.tiered.is_some());
         let was_deleted = self
             .stored
             .0
@@ -256,10 +250,7 @@ impl TopicConfigs {
 
     /// The patch for these edits, and the overrides after them. The patch names only what changes: some of our values
     /// read back as others, and naming `min_insync_replicas` ends automatic replication.
-    pub(crate) fn edited(
-        &self,
-        edits: &[Edit<'_>],
-    ) -> Result<(TopicConfigPatch, Overrides), Failure> {
+    pub(crate) fn edited(&self, edits: &[Edit<'_>]) -> Result<(TopicPatch, Overrides), Failure> {
         let mut new = self.overrides.clone();
         for &(name, operation, value) in edits {
             let is_list = name == "cleanup.policy" || kind_of(name) == Some(Kind::List);
@@ -288,9 +279,7 @@ impl TopicConfigs {
         changed.retain(|it| !old.contains(it));
         let mut changes = patch(&self.current, pairs(&changed))?;
         let set = edits.iter().filter(|it| it.1 == Operation::SET);
-        changes.tier.tiered = patch(&self.current, set.map(|it| (it.0, it.2)))?
-            .tier
-            .tiered;
+        changes.tiered = patch(&self.current, set.map(|it| (it.0, it.2)))?.tiered;
         self.patch_local_limits(&new, &mut changes)?;
         if self.only_implies_zstd(edits) && new.names_zstd() {
             new.0.remove(CODEC);
@@ -311,24 +300,20 @@ impl TopicConfigs {
     }
 
     /// Adds the limits of the disk that `new` sets or drops. Those that were set in another way stay.
-    fn patch_local_limits(
-        &self,
-        new: &Overrides,
-        changes: &mut TopicConfigPatch,
-    ) -> Result<(), Failure> {
+    fn patch_local_limits(&self, new: &Overrides, changes: &mut TopicPatch) -> Result<(), Failure> {
         let mut after = self.current.with(changes)?;
-        after.tier.tiered = changes.tier.tiered.unwrap_or(after.tier.tiered);
+        after.tier.tiered = changes.tiered.unwrap_or(after.tier.tiered);
         let limits = new
             .pairs()
             .filter(|it| [LOCAL_MS, LOCAL_BYTES].contains(&it.0));
-        let (wanted, tier) = (patch(&after, limits)?.tier, self.current.tier);
+        let (wanted, tier) = (patch(&after, limits)?.tier_patch(), self.current.tier);
         let change = |name: &str, wanted: Option<Option<u64>>, current| {
             let removal = self.overrides.0.contains_key(name).then_some(None);
             wanted.or(removal).filter(|it| *it != current)
         };
-        changes.tier.local_retention_ms =
+        changes.local_retention_ms =
             change(LOCAL_MS, wanted.local_retention_ms, tier.local_retention_ms);
-        changes.tier.local_retention_bytes = change(
+        changes.local_retention_bytes = change(
             LOCAL_BYTES,
             wanted.local_retention_bytes,
             tier.local_retention_bytes,
@@ -341,16 +326,18 @@ impl TopicConfigs {
         &self,
         defaults: &TopicConfig,
         factor: u32,
-    ) -> Result<TopicConfigPatch, Failure> {
-        let mut changes = TopicConfigPatch::default();
-        changes.settings.replication_factor = Some(factor);
+    ) -> Result<TopicPatch, Failure> {
+        let mut changes = TopicPatch {
+            replication_factor: Some(factor),
+            ..TopicPatch::default()
+        };
         let usual = defaults.of_new_topic(&changes)?;
         let own = patch(
             &usual,
             self.overrides.pairs().filter(|it| it.0 == MIN_INSYNC),
         )?;
-        let minimum = own.settings.min_insync_replicas;
-        changes.settings.min_insync_replicas = minimum.or(Some(usual.settings.min_insync_replicas));
+        let minimum = own.min_insync_replicas;
+        changes.min_insync_replicas = minimum.or(Some(usual.settings.min_insync_replicas));
         Ok(changes)
     }
 }

@@ -10,13 +10,13 @@ use crate::error::Failure;
 use pilgrimage_broker::{LocalTopic, ReplicaChange};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{
-    CleanupPolicy, GroupName, NodeId, Offset, Partition, TopicConfig, TopicConfigPatch, TopicPatch,
+    CleanupPolicy, GroupName, NodeId, Offset, Partition, TopicConfig, TopicPatch,
 };
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 
 /// The changes to a topic's settings, and the configs to store.
-type Decision = Result<(TopicConfigPatch, Overrides), Failure>;
+type Decision = Result<(TopicPatch, Overrides), Failure>;
 
 /// Changes a topic as `decide` says, given its current configs, and starts `moves`.
 async fn alter(
@@ -32,23 +32,24 @@ async fn alter(
         let topic = call.topics().latest(&name).await?;
         let configs = configs_of_topic(call, &topic);
         let (patch, overrides) = decide(&configs)?;
-        overrides.validate(call.is_extended())?;
+        overrides.validate()?;
         let cleanup = configs.current.with(&patch)?.cleanup;
         call.topics()
-            .check_tier(&name, &patch.tier, &cleanup)
-            .await?;
+            .check_tier(&name, &patch.tier_patch(), &cleanup)?;
         Ok::<_, Failure>((topic, patch, configs.stored, overrides))
     };
     if validate_only {
         call.authorize(Operation::Alter, &Resource::Topic(name.clone()))
             .await?;
-        return validated.await.map(|(topic, ..)| topic);
+        let (topic, patch, ..) = validated.await?;
+        call.features.topics.check_growth(&name, &patch).await?;
+        return Ok(topic);
     }
     let change = async {
         let (topic, patch, before, after) = validated.await?;
         let merge = |latest| after.merged(&before, latest).encode();
         // MirrorMaker sends every topic's configs again and again, and nothing is proposed for those.
-        let alongside = alongside(call, moves, (&before, &after), &merge);
+        let alongside = alongside(moves, (&before, &after), &merge);
         let altered = call
             .features
             .topics
@@ -181,7 +182,7 @@ fn grown(
     current: &TopicConfig,
     wanted: &CreatePartitionsRequestTopic,
     lists: &[Vec<NodeId>],
-) -> Result<TopicConfigPatch, Failure> {
+) -> Result<TopicPatch, Failure> {
     let (settings, count) = (&current.settings, wanted.count.max(0).cast_unsigned());
     if count <= settings.partitions {
         let why = format!("the topic already has {} partitions", settings.partitions);
@@ -198,11 +199,10 @@ fn grown(
         let why = "an assignment has an entry for each new partition, with the topic's number of replicas";
         return Err(assignments::invalid(why));
     }
-    let patch = TopicPatch {
+    Ok(TopicPatch {
         partitions: Some(count),
         ..TopicPatch::default()
-    };
-    Ok(patch.into())
+    })
 }
 
 pub(super) async fn delete_records(

@@ -3,7 +3,6 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
@@ -20,7 +19,7 @@ use pilgrimage_broker::{
     KafkaTransactions, LedPartition, LocalTopic, LocalTopics, TopicError, kafka_group_name,
 };
 use pilgrimage_core::auth::{KafkaOperation, Operation, Resource};
-use pilgrimage_core::types::{Capability, Partition, TopicName};
+use pilgrimage_core::types::{Partition, TopicName};
 use pilgrimage_kafka_wire::messages::OPERATIONS_OMITTED;
 use pilgrimage_kafka_wire::{ApiKey, ErrorCode, Frame, RequestHeader};
 
@@ -32,8 +31,6 @@ pub(crate) struct Session<'a> {
     pub(crate) user: Option<Authenticated>,
     /// Ends waits and the reading of requests.
     pub(crate) closing: CancellationToken,
-    /// That is logged once for each connection.
-    pub(crate) has_sent_unreadable_delay: AtomicBool,
 }
 
 impl Session<'_> {
@@ -101,11 +98,6 @@ impl<'a> Call<'a> {
 
     pub(super) fn topics(&self) -> &Arc<LocalTopics> {
         &self.features.local
-    }
-
-    /// Whether the cluster allows [`Capability::ExtendedKafka`].
-    pub(super) fn is_extended(&self) -> bool {
-        self.topics().allows(Capability::ExtendedKafka)
     }
 
     /// The right by which the caller deletes records or offsets: `alter` as over HTTP, or `delete` as in Kafka. A deny of

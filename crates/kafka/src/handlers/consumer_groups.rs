@@ -6,13 +6,9 @@ use uuid::Uuid;
 
 use super::Call;
 use super::call::topic_name;
-use pilgrimage_broker::KafkaGroupError;
-use pilgrimage_core::types::{Capability, Partition, TopicId};
+use pilgrimage_core::types::{Partition, TopicId};
 use pilgrimage_engine::group::Subscription;
-use pilgrimage_engine::group::classic::Refusal;
-use pilgrimage_engine::group::consumer::{
-    Described, Heartbeat, Partitions, Pattern, RANGE_ASSIGNOR,
-};
+use pilgrimage_engine::group::consumer::{Described, Heartbeat, Partitions, Pattern};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 
@@ -73,16 +69,11 @@ pub(super) async fn heartbeat(
         owned: request.topic_partitions.map(owned),
     };
     let mut response = ConsumerGroupHeartbeatResponse::default();
-    let wants_range = heartbeat.assignor.as_deref() == Some(RANGE_ASSIGNOR);
-    let assigned = match wants_range && !call.topics().allows(Capability::KafkaTools) {
-        true => Err(KafkaGroupError::Refused(Refusal::UnsupportedAssignor)),
-        false => {
-            call.groups()
-                .consumer_heartbeat(&request.group_id, heartbeat)
-                .await
-        }
-    };
-    match assigned {
+    match call
+        .groups()
+        .consumer_heartbeat(&request.group_id, heartbeat)
+        .await
+    {
         Ok(assigned) => {
             response.member_id = Some(member);
             response.member_epoch = assigned.epoch;

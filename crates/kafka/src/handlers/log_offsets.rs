@@ -139,13 +139,12 @@ async fn find(
     let mut response = ListOffsetsResponsePartition::default();
     if let Some((offset, timestamp)) = found {
         (response.offset, response.timestamp) = (offset.0.cast_signed(), timestamp.0);
-        if call.is_extended() {
-            let record = record_of(partition)?;
-            response.leader_epoch = epochs::to_kafka(match time {
-                Lookup::LATEST => record.leader_epoch,
-                _ => epochs::earliest_at(record, offset),
-            });
-        }
+        let record = record_of(partition)?;
+        response.leader_epoch = epochs::to_kafka(match time {
+            Lookup::LATEST => record.leader_epoch,
+            _ => (partition.true_epoch_at(record, offset).await)
+                .unwrap_or_else(|| epochs::earliest_at(record, offset)),
+        });
     }
     Ok(response)
 }
@@ -195,39 +194,48 @@ pub(super) async fn epoch_ends(
         (topic.topic.as_str(), partitions.collect())
     });
     let mut leaders = leaders(call, wanted.collect()).await.into_iter();
-    let topics = request.topics.into_iter().map(|wanted| {
-        let partitions = wanted.partitions.iter().zip(&mut leaders).map(|(at, led)| {
+    let mut topics = Vec::new();
+    for wanted in request.topics {
+        let mut partitions = Vec::new();
+        for (at, led) in wanted.partitions.iter().zip(&mut leaders) {
             let mut response = OffsetForLeaderEpochResponsePartition {
                 partition: at.partition,
                 ..OffsetForLeaderEpochResponsePartition::default()
             };
-            match led.and_then(|it| epoch_end(&it, at.leader_epoch)) {
+            match async { epoch_end(&led?, at.leader_epoch).await }.await {
                 Ok(Some(end)) => (response.leader_epoch, response.end_offset) = end,
                 Ok(None) => {}
                 Err(failure) => {
                     response.error_code = failure.code_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
                 }
             }
-            response
-        });
-        OffsetForLeaderEpochResponseTopic {
-            partitions: partitions.collect(),
-            topic: wanted.topic,
+            partitions.push(response);
         }
-    });
+        topics.push(OffsetForLeaderEpochResponseTopic {
+            partitions,
+            topic: wanted.topic,
+        });
+    }
     OffsetForLeaderEpochResponse {
-        topics: topics.collect(),
+        topics,
         ..OffsetForLeaderEpochResponse::default()
     }
 }
 
-fn epoch_end(partition: &LedPartition, epoch: i32) -> Result<Option<(i32, i64)>, Failure> {
+async fn epoch_end(partition: &LedPartition, epoch: i32) -> Result<Option<(i32, i64)>, Failure> {
     let Ok(epoch) = epoch.try_into().map(LeaderEpoch) else {
         return Ok(None);
     };
     // A new leader's last stable offset may still be below what its predecessor has shown.
-    let end = partition.log().high_watermark();
+    let mut end = partition.log().high_watermark();
     let record = record_of(partition)?;
+    // Some clients commit 0 for an unknown epoch.
+    if epoch.0 != 0 {
+        end = partition
+            .end_of_epoch(record, epoch, end)
+            .await
+            .unwrap_or(end);
+    }
     let known = epochs::to_kafka(epoch.min(record.leader_epoch));
     Ok(epochs::valid_until(record, epoch, end).map(|end| (known, end.0.cast_signed())))
 }

@@ -26,14 +26,14 @@ pub(super) async fn metadata(call: &Call<'_>, request: MetadataRequest) -> Metad
             visible.map(Ok).collect()
         }
     };
-    let (brokers, has_epochs) = (call.brokers(), call.is_extended());
+    let brokers = call.brokers();
     let describe = |topic: LocalTopic| {
         let partitions = topic.records().zip(0..);
         let mut described = MetadataResponseTopic {
             name: Some(topic.entry().name.to_string()),
             topic_id: topic.entry().id.0,
             partitions: partitions
-                .map(|(it, index)| partition(&brokers, index, it, has_epochs))
+                .map(|(it, index)| partition(&brokers, index, it))
                 .collect(),
             ..MetadataResponseTopic::default()
         };
@@ -129,7 +129,6 @@ fn partition(
     brokers: &KafkaBrokers,
     partition_index: i32,
     record: &PartitionRecord,
-    has_epochs: bool,
 ) -> MetadataResponsePartition {
     let leader = record.leader.and_then(|leader| brokers.reachable(leader));
     let replicas = || record.replicas.iter().map(|replica| replica.node);
@@ -142,9 +141,6 @@ fn partition(
         replica_nodes: replicas().filter_map(|node| brokers.id(node)).collect(),
         isr_nodes: in_sync.filter_map(|node| brokers.id(node)).collect(),
         offline_replicas: offline.filter_map(|node| brokers.id(node)).collect(),
-        leader_epoch: match has_epochs {
-            true => epochs::in_metadata(record, leader.is_some()),
-            false => epochs::UNKNOWN,
-        },
+        leader_epoch: epochs::in_metadata(record, leader.is_some()),
     }
 }

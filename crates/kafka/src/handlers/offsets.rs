@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::Call;
-use crate::epochs;
 use pilgrimage_broker::{ByTopic, KafkaGroupError, kafka_group_name};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_engine::group::classic::{Committed, Sender};
@@ -16,16 +15,11 @@ pub(super) async fn commit(call: &Call<'_>, request: OffsetCommitRequest) -> Off
         instance: request.group_instance_id,
         generation: request.generation_id_or_member_epoch,
     };
-    let is_extended = call.is_extended();
     let offsets = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|it| {
-            let (offset, leader_epoch) = match is_extended {
-                true => (it.committed_offset, it.committed_leader_epoch),
-                false => (it.committed_offset.max(-1), epochs::UNKNOWN),
-            };
             let committed = Committed {
-                offset,
-                leader_epoch,
+                offset: it.committed_offset,
+                leader_epoch: it.committed_leader_epoch,
                 metadata: it.committed_metadata.clone().unwrap_or_default(),
             };
             (it.partition_index, committed)

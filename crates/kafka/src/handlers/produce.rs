@@ -1,6 +1,5 @@
 //! Produce and InitProducerId.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +12,7 @@ use crate::error::Failure;
 use crate::frames::Closed;
 use crate::limits::{DECOMPRESSED_BYTES, SHORTAGE_TIMEOUT};
 use crate::record_rules::RecordRules;
-use crate::telemetry::count_converted;
+use crate::telemetry::{count_converted, count_unreadable_delays};
 use pilgrimage_broker::budget::{Exhausted, Share, UNAWAITED_BYTES};
 use pilgrimage_broker::{Acks, LedPartition, Once, OrderedAppend};
 use pilgrimage_core::auth::{Operation, Scope};
@@ -235,13 +234,6 @@ struct Origin {
     crc: PayloadCrc,
 }
 
-/// A converted batch.
-struct Built {
-    batch: Batch,
-    /// Its records with a delay header that is no time.
-    unreadable_delays: u64,
-}
-
 /// Converts the batches of one request, and accounts for their memory.
 struct Intake<'a> {
     call: &'a Call<'a>,
@@ -278,11 +270,11 @@ impl Intake<'_> {
             transaction: self.verifier.verify(self.call, partition, &sent).await?,
         };
         let rules = RecordRules::new(self.call.topics(), partition.topic(), &sent);
-        let built = if sent.compression != Compression::None {
-            self.decompress(partition, sent, origin, rules).await?
+        if sent.compression != Compression::None {
+            self.decompress(partition, sent, origin, rules).await
         } else if sent.payload.len() <= inline_bytes(Compression::None) {
             let records = sent.records(limits::BATCH_BYTES)?;
-            build(partition, &sent, &records, &origin, rules)?
+            build(partition, &sent, &records, &origin, rules)
         } else {
             let partition = partition.clone();
             let convert = move || {
@@ -294,29 +286,7 @@ impl Intake<'_> {
                     rules,
                 )
             };
-            on_blocking_thread(convert).await??
-        };
-        if built.unreadable_delays != 0 {
-            self.report_delays(partition, built.unreadable_delays);
-        }
-        Ok(built.batch)
-    }
-
-    /// Such a header may mean something else to its producer, so the record is stored all the same.
-    fn report_delays(&self, partition: &LedPartition, records: u64) {
-        let (session, topic) = (self.call.session, &partition.name().topic);
-        let telemetry = &session.shared.telemetry;
-        telemetry.unreadable_delays.increment(records);
-        if !session
-            .has_sent_unreadable_delay
-            .swap(true, Ordering::Relaxed)
-        {
-            let client = self.call.header.client_id.as_deref().unwrap_or_default();
-            let text = format!(
-                "Kafka client {client:.100} sends topic {topic} a deliver-after or deliver-at header that is no time, so \
-                 queues and subscriptions deliver the record at once: write 90s or 2026-12-24T18:00:00Z"
-            );
-            telemetry.warn(session.peer, text.escape_debug());
+            on_blocking_thread(convert).await?
         }
     }
 
@@ -326,7 +296,7 @@ impl Intake<'_> {
         sent: wire::Batch,
         origin: Origin,
         rules: RecordRules,
-    ) -> Result<Built, Failure> {
+    ) -> Result<Batch, Failure> {
         let retry = || Failure::new(ErrorCode::REQUEST_TIMED_OUT, Exhausted::Requests);
         if DECOMPRESSED_BYTES <= self.decompressed {
             return Err(retry());
@@ -360,8 +330,8 @@ impl Intake<'_> {
             user.count_written(bytes.saturating_sub(sent_len));
         }
         let built = built?;
-        count_converted("produce", (!built.batch.header.has_kafka_payload()).into());
-        let growth = built.batch.bytes().len().saturating_sub(sent_len);
+        count_converted("produce", (!built.header.has_kafka_payload()).into());
+        let growth = built.bytes().len().saturating_sub(sent_len);
         let (decoded, wanted) = (budgets.decoded.of_caller(), self.share.bytes() + growth);
         if decoded.cover(&mut self.share, wanted).is_err() {
             // The turn pays for the batch meanwhile.
@@ -413,7 +383,7 @@ fn build_within(
     sent: &wire::Batch,
     origin: &Origin,
     rules: RecordRules,
-) -> Option<(usize, Result<Built, Failure>)> {
+) -> Option<(usize, Result<Batch, Failure>)> {
     match sent.records(limit) {
         Ok(records) => Some((
             records.bytes().len(),
@@ -430,7 +400,7 @@ fn build(
     records: &wire::Records,
     origin: &Origin,
     rules: RecordRules,
-) -> Result<Built, Failure> {
+) -> Result<Batch, Failure> {
     // Without the batch's base timestamp, which kafkajs sets again when it retries.
     let fingerprint = || {
         let mut sum = Fingerprint::default();
@@ -448,17 +418,15 @@ fn build(
         origin.transaction,
         fingerprint,
     )?;
-    let mut unreadable_delays = 0;
     for (index, record) in records.iter().enumerate() {
         let record = binary_from_kafka(record?, records.bytes());
         let record = record.map_err(|why| Failure::of_record(index, why))?;
-        unreadable_delays += u64::from(record.has_unreadable_due(batch.now()));
+        if record.has_unreadable_due(batch.now()) {
+            count_unreadable_delays(1);
+        }
         rules.push(&mut batch, index, record)?;
     }
-    Ok(Built {
-        batch: batch.finish().ok_or(wire::BatchError::NotOneBatch)?,
-        unreadable_delays,
-    })
+    Ok(batch.finish().ok_or(wire::BatchError::NotOneBatch)?)
 }
 
 /// Without a transactional id it needs no right, as over HTTP: the producer id is of no use without the right to write to a topic.

@@ -13,7 +13,7 @@ use crate::error::Failure;
 use crate::limits::CONCURRENT_MOVES;
 use pilgrimage_broker::{Alongside, KafkaBrokers, LocalTopic, ReplicaChange, TopicError};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::{Capability, NodeId, Partition, TopicConfigPatch, TopicId};
+use pilgrimage_core::types::{NodeId, Partition, TopicId, TopicPatch};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 
@@ -144,7 +144,7 @@ fn settings_for(
     topic: &LocalTopic,
     moves: &[&Move],
     may_change_factor: bool,
-) -> Result<TopicConfigPatch, Failure> {
+) -> Result<TopicPatch, Failure> {
     let refuse = |why: &str| Err(Failure::new(ErrorCode::INVALID_REPLICATION_FACTOR, why));
     let factor = topic.entry().settings.replication_factor as usize;
     let only_cancels =
@@ -154,7 +154,7 @@ fn settings_for(
         .records()
         .map(|it| it.replicas.len() - it.removing.len());
     match assignments::new_factor(factor, current, &counts) {
-        Ok(None) => Ok(TopicConfigPatch::default()),
+        Ok(None) => Ok(TopicPatch::default()),
         Ok(Some(_)) if !may_change_factor && !only_cancels => {
             refuse("the request forbids a change of the replication factor")
         }
@@ -163,11 +163,7 @@ fn settings_for(
         }
         Err(failure) if !only_cancels => Err(failure),
         // As in Kafka, the finished partitions keep their new replicas, and the cancelled ones their old.
-        Err(_) if call.topics().allows(Capability::TopicChanges) => Ok(TopicConfigPatch::default()),
-        Err(_) => refuse(
-            "the partitions would differ in their number of replicas, which needs `pilgrimage cluster finalize`; \
-             until then, reassign all of them to their former replicas",
-        ),
+        Err(_) => Ok(TopicPatch::default()),
     }
 }
 
@@ -175,7 +171,7 @@ fn settings_for(
 async fn apply_together(
     call: &Call<'_>,
     topic: &LocalTopic,
-    patch: &TopicConfigPatch,
+    patch: &TopicPatch,
     moves: &[(Partition, ReplicaChange)],
 ) -> Result<(), Failure> {
     let (name, alongside) = (&topic.entry().name, Alongside { moves, entry: None });

@@ -13,9 +13,7 @@ use pilgrimage_broker::{
     Alongside, KafkaBrokers, LocalTopic, LocalTopics, ReplicaChange, TopicError,
 };
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::{
-    NodeId, Partition, TopicConfig, TopicConfigPatch, TopicId, TopicName,
-};
+use pilgrimage_core::types::{NodeId, Partition, TopicConfig, TopicId, TopicName, TopicPatch};
 use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::*;
 
@@ -65,13 +63,11 @@ fn topic_configs(
 
 /// The moves and, if they differ from those stored, the configs that change together with a topic's settings.
 pub(super) fn alongside<'a>(
-    call: &Call<'_>,
     moves: &'a [(Partition, ReplicaChange)],
     (before, after): (&Overrides, &Overrides),
     merge: &'a (dyn Fn(Option<Arc<str>>) -> Option<Arc<str>> + Sync),
 ) -> Alongside<'a> {
-    let is_stored = before != after && call.is_extended();
-    let entry = is_stored.then_some((LocalTopics::KAFKA_CONFIGS, merge));
+    let entry = (before != after).then_some((LocalTopics::KAFKA_CONFIGS, merge));
     Alongside { moves, entry }
 }
 
@@ -122,14 +118,13 @@ async fn create_one(
         let (patch, _) = patch(call, &name, wanted).await?;
         let config = call.topics().defaults().of_new_topic(&patch)?;
         call.topics()
-            .check_tier(&name, &patch.tier, &config.cleanup)
-            .await?;
-        (config, patch.tier.tiered == Some(false))
+            .check_tier(&name, &patch.tier_patch(), &config.cleanup)?;
+        (config, patch.tiered == Some(false))
     } else {
         let create = async {
             let (patch, lists) = patch(call, &name, wanted).await?;
             let (moves, encode) = (placements(0, &lists), |_| overrides.encode());
-            let alongside = alongside(call, &moves, (&Overrides::default(), &overrides), &encode);
+            let alongside = alongside(&moves, (&Overrides::default(), &overrides), &encode);
             let put = call.features.topics.put_topic_and(&name, &patch, alongside);
             match put.await.map_err(Failure::of_change)? {
                 (true, created) => {
@@ -164,7 +159,7 @@ async fn patch(
     call: &Call<'_>,
     name: &TopicName,
     wanted: &CreateTopicsRequestTopic,
-) -> Result<(TopicConfigPatch, Vec<Vec<NodeId>>), Failure> {
+) -> Result<(TopicPatch, Vec<Vec<NodeId>>), Failure> {
     match call.topics().by_name(name).await {
         Ok(_) => return Err(TopicError::Exists(name.clone()).into()),
         Err(TopicError::NotFound(_)) => {}
@@ -188,9 +183,9 @@ async fn patch(
     base.settings.replication_factor = factor.unwrap_or(base.settings.replication_factor);
     base.tier.tiered = call.features.topics.has_object_store();
     let mut patch = configs::patch(&base, given(wanted))?;
-    Overrides::of(given(wanted)).validate(call.is_extended())?;
-    patch.settings.partitions = count(partitions, ErrorCode::INVALID_PARTITIONS)?;
-    patch.settings.replication_factor = factor;
+    Overrides::of(given(wanted)).validate()?;
+    patch.partitions = count(partitions, ErrorCode::INVALID_PARTITIONS)?;
+    patch.replication_factor = factor;
     if factor.is_some() {
         check_enough_nodes(call, &patch)?;
     }
@@ -221,7 +216,7 @@ fn assigned(
 }
 
 /// Refuses a topic that could take no write with `acks=all`. Its producers would only time out.
-fn check_enough_nodes(call: &Call<'_>, patch: &TopicConfigPatch) -> Result<(), Failure> {
+fn check_enough_nodes(call: &Call<'_>, patch: &TopicPatch) -> Result<(), Failure> {
     let config = call.topics().defaults().of_new_topic(patch)?;
     let needed = config.settings.min_insync_replicas;
     let nodes = call.brokers().node_count();

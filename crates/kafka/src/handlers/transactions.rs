@@ -24,10 +24,7 @@ pub(super) fn failure(call: &Call<'_>, error: impl Into<KafkaTransactionError>) 
     let error = error.into();
     if matches!(
         error,
-        KafkaTransactionError::Level
-            | KafkaTransactionError::Refused(
-                Refusal::InvalidId | Refusal::TooLarge | Refusal::TooMany
-            )
+        KafkaTransactionError::Refused(Refusal::InvalidId | Refusal::TooLarge | Refusal::TooMany)
     ) {
         call.warn(&error);
     }

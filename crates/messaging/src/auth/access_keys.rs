@@ -7,7 +7,7 @@ use super::{Access, Authenticated, Logins};
 use pilgrimage_core::auth::AuthError;
 use pilgrimage_core::auth::directory::{self, Directory, KeyRecord, SigningSecret};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Code, Secret, Timestamp};
+use pilgrimage_core::types::{Code, Secret, Timestamp};
 use pilgrimage_metadata::data_keys::STATE;
 
 /// Secrets that one metadata command encrypts.
@@ -159,7 +159,6 @@ impl Access {
         secret: &str,
         record: &mut KeyRecord,
     ) -> Result<(), AuthError> {
-        self.node.require(Capability::Sqs, "an access key").await?;
         self.node
             .create_secrets_key()
             .await

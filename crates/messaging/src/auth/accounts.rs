@@ -3,29 +3,27 @@
 use uuid::Uuid;
 
 use super::{Access, random_hex};
-use pilgrimage_api::v1::{
-    Acl, AclFields, ApiKey, ApiKeyFields, ApiKeyRotation, NewApiKey, User, UserFields, UserPatch,
-};
+use pilgrimage_api::v1::{Acl, ApiKey, ApiKeyRotation, NewApiKey, User, UserPatch};
 use pilgrimage_core::auth::directory::{
     KEY_PREFIX, KeyRecord, UserChange, UserRecord, key_hash, put,
 };
 use pilgrimage_core::auth::scram::Verifiers;
 use pilgrimage_core::auth::{AclRule, AuthError};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Timestamp, duration_hint, parse_span};
+use pilgrimage_core::types::{Timestamp, duration_hint, parse_span};
 
 /// The longest life of an API key that expires.
 const KEY_LIFE_MS: u128 = 100 * 365 * 24 * 3600 * 1000;
 const DEFAULT_OVERLAP: &str = "24h";
 
 fn user_of(name: &str, user: &UserRecord) -> User {
-    User::from(UserFields {
+    User {
         name: name.to_owned(),
         roles: user.roles.clone(),
         has_password: user.password_hash.is_some(),
         limits: user.limits,
         created_at: user.created_at.rfc3339(),
-    })
+    }
 }
 
 /// The end of the duration `text`, which the request has in `field`.
@@ -45,7 +43,7 @@ fn end_of(
 }
 
 fn key_of(id: &str, key: &KeyRecord, now: Timestamp) -> ApiKey {
-    ApiKey::from(ApiKeyFields {
+    ApiKey {
         id: id.to_owned(),
         key: None,
         subscriptions: Vec::new(),
@@ -57,7 +55,7 @@ fn key_of(id: &str, key: &KeyRecord, now: Timestamp) -> ApiKey {
         created_at: key.created_at.rfc3339(),
         expires_at: key.expires_at.map(Timestamp::rfc3339),
         previous_key_expires_at: key.overlap_end(now).map(|end| end.0),
-    })
+    }
 }
 
 impl Access {
@@ -118,17 +116,16 @@ impl Access {
             .as_deref()
             .map(|text| end_of("expires_in", text, 1, now));
         let key = format!("{KEY_PREFIX}{id}_{}", random_hex::<32>());
-        let has_scram = self.node.latest_catalog().await.allows(Capability::Scram);
         let mut record = KeyRecord {
             signing: None,
             rotation: None,
             replaced: Vec::new(),
             user: new.user.trim().to_owned(),
             name: new.name.clone(),
-            hash: key_hash(&key, has_scram),
+            hash: key_hash(&key, true),
             created_at: now,
             expires_at: expires_at.transpose()?,
-            scram: has_scram.then(|| Verifiers::new(&key, id.as_bytes())),
+            scram: Some(Verifiers::new(&key, id.as_bytes())),
         };
         if new.access_key {
             self.make_access_key(id, &key, &mut record).await?;
@@ -155,9 +152,6 @@ impl Access {
         id: &str,
         rotation: &ApiKeyRotation,
     ) -> Result<ApiKey, AuthError> {
-        self.node
-            .require(Capability::KeyRotation, "rotating an API key")
-            .await?;
         let old = self.latest_directory().await.key(id)?.clone();
         let mut settings = NewApiKey::new(old.user, old.name);
         settings.access_key = old.signing.is_some();
@@ -194,20 +188,10 @@ impl Access {
             .await
     }
 
-    /// The rule as it is stored, if it is valid and all nodes would enforce it.
-    pub(super) async fn storable_acl(&self, rule: AclRule) -> Result<AclRule, AuthError> {
-        let rule = rule.normalized()?;
-        if let Some(needed) = rule.capability() {
-            let what = format!("this ACL for {}, which older nodes ignore,", rule.principal);
-            self.node.require(needed, &what).await?;
-        }
-        Ok(rule)
-    }
-
     /// Adds an ACL.
     #[boxed]
     pub async fn create_acl(&self, rule: AclRule) -> Result<(bool, Acl), AuthError> {
-        let rule = self.storable_acl(rule).await?;
+        let rule = rule.normalized()?;
         let principal = &rule.principal;
         let edit = self.edit_directory(|directory| {
             let (write, id) = directory.add_acl(&rule)?;
@@ -223,7 +207,7 @@ impl Access {
                  a role is written role:NAME, and an OIDC user oidc:NAME"
             )
         });
-        Ok((is_new, Acl::from(AclFields { id, rule, warning })))
+        Ok((is_new, Acl { id, rule, warning }))
     }
 
     /// All ACLs, by principal and name.
@@ -232,12 +216,10 @@ impl Access {
         let acls = self.latest_directory().await.acls.clone();
         let mut acls: Vec<_> = acls
             .into_iter()
-            .map(|(id, rule)| {
-                Acl::from(AclFields {
-                    id,
-                    rule,
-                    warning: None,
-                })
+            .map(|(id, rule)| Acl {
+                id,
+                rule,
+                warning: None,
             })
             .collect();
         acls.sort_by(|a, b| {

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::oidc::Provider;
 use super::{Access, AuditEvent, Authenticated, SingleSignOn};
-use pilgrimage_api::v1::{PasswordChange, Session, SessionFields};
+use pilgrimage_api::v1::{PasswordChange, Session};
 use pilgrimage_core::auth::directory::{KEY_PREFIX, UserChange};
 use pilgrimage_core::auth::{
     AuthError, AuthMethod, Directory, Proof, Subject, browser_token, token,
@@ -271,10 +271,10 @@ impl Access {
             return Err(AuthError::unauthenticated(WRONG_PASSWORD));
         };
         let expires_at = self.session_expiry();
-        Ok(Session::from(SessionFields {
+        Ok(Session {
             token: token::issue_session(key, (user, *epoch), Uuid::new_v4(), expires_at)?,
             expires_at: expires_at.rfc3339(),
-        }))
+        })
     }
 }
 

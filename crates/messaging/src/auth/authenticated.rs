@@ -11,7 +11,7 @@ use foldhash::fast::RandomState;
 use super::gate::Current;
 use super::{Access, AuditEvent};
 use crate::topics::Topics;
-use pilgrimage_api::v1::{Identity, IdentityFields};
+use pilgrimage_api::v1::Identity;
 use pilgrimage_core::auth::{
     AclRule, AuthError, BrowserToken, Directory, KafkaOperation, Operation, Proof, Resource,
     Subject,
@@ -33,7 +33,6 @@ pub enum AccessError<E> {
 
 impl<E> AccessError<E> {
     /// Converts either kind of error.
-    #[doc(hidden)]
     pub fn map_either<T>(
         self,
         auth: impl FnOnce(AuthError) -> T,
@@ -58,6 +57,8 @@ pub struct Authenticated {
     pub(super) audit_detail: OnceLock<String>,
     /// Bytes of a body that were counted, and that no written record has used up.
     prepaid: AtomicU64,
+    /// The topic of results in which this request reads only those of jobs whose own topics it checks.
+    job_results: OnceLock<TopicName>,
     /// What a request has been allowed so far, if it is to be checked again while it runs.
     granted: Option<Mutex<HashSet<(Operation, Resource), RandomState>>>,
 }
@@ -82,6 +83,7 @@ impl Authenticated {
             browser_token: None,
             address,
             audit_detail: OnceLock::new(),
+            job_results: OnceLock::new(),
             granted: None,
             prepaid: AtomicU64::new(0),
         })
@@ -117,14 +119,14 @@ impl Authenticated {
     /// Who the caller was when it was authenticated.
     pub fn identity(&self) -> Identity {
         let profile = self.proof.profile().cloned().unwrap_or_default();
-        Identity::from(IdentityFields {
+        Identity {
             name: self.subject.name.clone(),
             roles: self.subject.roles.clone(),
             method: self.proof.method(),
             display_name: profile.display_name,
             missing_claim: profile.missing_claim,
             expires_at: self.expires_at().map(Timestamp::rfc3339),
-        })
+        }
     }
 
     /// The caller's built-in roles as rules, and the ACLs that apply to the caller.
@@ -179,22 +181,42 @@ impl Authenticated {
     }
 
     /// As [`authorize`](Self::authorize), but a browser token has all the rights of its issuer.
-    #[doc(hidden)]
     pub async fn authorize_issuer(
         &self,
         operation: Operation,
         resource: &Resource,
     ) -> Result<(), AuthError> {
         let check = |directory: &Directory| {
-            directory
-                .rights
-                .check(self.subject_in(directory)?, operation, resource)
+            self.check_right(directory, self.subject_in(directory)?, operation, resource)
         };
         if let Err(error) = self.access.with_directory(check).await {
             return Err(self.audit_refusal(error));
         }
         self.remember(operation, resource);
         Ok(())
+    }
+
+    /// Declares that this HTTP request reads `results` only for single jobs, and checks `read` on their topics. A deny
+    /// on the topic of other jobs then does not refuse it.
+    pub fn reads_single_jobs(&self, results: &TopicName) {
+        self.job_results.get_or_init(|| results.clone());
+    }
+
+    fn check_right(
+        &self,
+        directory: &Directory,
+        subject: &Subject,
+        operation: Operation,
+        resource: &Resource,
+    ) -> Result<(), AuthError> {
+        match (operation, resource, self.job_results.get()) {
+            (Operation::Read, Resource::Topic(topic), Some(results))
+                if topic == results && directory.rights.reads_but_for_sources(subject, topic) =>
+            {
+                Ok(())
+            }
+            _ => directory.rights.check(subject, operation, resource),
+        }
     }
 
     /// Notes a right that the request has used, for [`recheck`](Self::recheck).
@@ -278,7 +300,6 @@ impl Authenticated {
     }
 
     /// As [`may`](Self::may), for the part of an operation that one of Kafka's ACLs allows.
-    #[doc(hidden)]
     pub fn may_in_part(&self, part: (Operation, KafkaOperation), resource: &Resource) -> bool {
         self.current()
             .is_ok_and(|it| it.directory.rights.allows_part(&it.subject, part, resource))
@@ -355,7 +376,7 @@ impl Authenticated {
         let granted = granted.lock().unwrap_or_else(PoisonError::into_inner);
         let node = &self.access.node;
         granted.iter().try_for_each(|(operation, resource)| {
-            directory.rights.check(subject, *operation, resource)?;
+            self.check_right(&directory, subject, *operation, resource)?;
             match (operation, resource) {
                 // The rest of an upload would create a deleted topic again.
                 (Operation::Write, Resource::Topic(topic))
@@ -378,7 +399,6 @@ impl Authenticated {
 
     /// Whether a request with so many bytes of a group member's data may pass beyond the caller's quota. A consumer
     /// that is paying off a large fetch must be able to rejoin its group, but not to fill the node's memory.
-    #[doc(hidden)]
     pub fn take_member_allowance(&self, bytes: u64) -> bool {
         let directory = self.access.directory();
         let subject = self.subject_in(&directory).unwrap_or(&self.subject);

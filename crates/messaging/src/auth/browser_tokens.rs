@@ -9,12 +9,12 @@ use bytes::Bytes;
 
 use super::{Access, Authenticated};
 use crate::TopicError;
-use pilgrimage_api::v1::{IssuedToken, IssuedTokenFields, JobId, NewToken, RESULTS_SUFFIX};
+use pilgrimage_api::v1::{IssuedToken, JobId, NewToken, RESULTS_SUFFIX};
 use pilgrimage_core::auth::browser_token::{expired, expiry, misplaced};
 use pilgrimage_core::auth::{AuthError, BrowserToken, Directory, Operation, Resource};
 use pilgrimage_core::record::seal::random;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Code, TopicName};
+use pilgrimage_core::types::{Code, TopicName};
 
 fn is_for_job(topic: &TopicName, key: Option<&[u8]>) -> bool {
     let key = key.and_then(|it| str::from_utf8(it).ok());
@@ -40,15 +40,21 @@ impl Authenticated {
         if self.browser_token().is_some() {
             return Err(misplaced());
         }
-        self.authorize(Operation::Read, &Resource::Topic(new.topic.clone()))
-            .await?;
+        // The job's route checks its topic, and every other route the whole topic of results.
+        let reads_job = key_of(new).is_ok_and(|key| is_for_job(&new.topic, key.as_deref()))
+            && (self.current()).is_ok_and(|it| {
+                let rights = &it.directory.rights;
+                rights.reads_but_for_sources(&it.subject, &new.topic)
+            });
+        if !reads_job {
+            self.authorize(Operation::Read, &Resource::Topic(new.topic.clone()))
+                .await?;
+        }
         if new.allow.as_ref().is_some_and(|allow| *allow != ["read"]) {
             return Err(AuthError::invalid(
                 "allow must be [\"read\"]: a browser token cannot write or do anything else",
             ));
         }
-        node.require(Capability::BrowserTokens, "a browser token")
-            .await?;
         let (key, topics) = (key_of(new)?, &self.access.topics);
         // A page may follow a queue's first job before that has any progress.
         if is_for_job(&new.topic, key.as_deref()) && topics.would_create(&new.topic).await? {
@@ -67,10 +73,10 @@ impl Authenticated {
         let signing_key = directory.signing_key.as_ref().ok_or_else(|| {
             AuthError::Failed(Code::NotReady, "this node cannot sign tokens yet".into())
         })?;
-        Ok(IssuedToken::from(IssuedTokenFields {
+        Ok(IssuedToken {
             token: token.seal(signing_key, random())?,
             expires_at: token.expires_at.rfc3339(),
-        }))
+        })
     }
 }
 

@@ -1,11 +1,14 @@
 //! The rights that groups and queues need: on the group itself, and on every topic that it hands out.
 
+use std::collections::BTreeSet;
+
 use super::{AccessError, Authenticated};
 use crate::groups::requests::DescribeGroup;
+use crate::queues::{Presence, QueueConfig};
 use crate::{Acquire, GroupError, Message, Place, Poll, ResetOffsets};
 use pilgrimage_core::auth::{AuthError, Operation, Resource};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Code, GroupName, TopicName};
+use pilgrimage_core::types::{GroupName, TopicName};
 use pilgrimage_engine::group::{MemberId, Subscription};
 use pilgrimage_engine::queue::Settings;
 
@@ -134,19 +137,21 @@ impl Authenticated {
         let directory = self.access.directory();
         let subject = self.subject_in(&directory)?;
         let made = acquire.make.as_ref().map(|(settings, _)| settings);
-        let existing = match self.access.queues.uncommitted_settings(queue).await {
-            Ok(settings) => Some(settings),
-            Err(error) if error.code() == Code::GroupNotFound => None,
-            Err(error) => return Err(AccessError::Broker(error)),
-        };
-        match (existing, made) {
-            (Some(settings), _) => {
+        let presence = self.access.queues.presence(queue).await;
+        match (presence.map_err(AccessError::Broker)?, made) {
+            (Presence::Settled(settings), _)
+            | (Presence::Provisional(QueueConfig { settings, .. }), None) => {
                 self.authorize_reads(Vec::from_iter(settings.topics))
                     .await?
             }
-            (None, Some(settings)) => {
+            (presence, Some(brought)) => {
                 // Consumers may create a queue by using it, and with it a new dead-letter topic of its own name.
-                let mut settings = settings.clone();
+                let is_provisional = matches!(presence, Presence::Provisional(_));
+                let mut settings = presence.config_for_worker(queue, brought).settings;
+                if is_provisional {
+                    self.authorize_submitted(queue, &settings.topics - &brought.topics)
+                        .await?;
+                }
                 let own = Settings::of(queue).dead_letter;
                 settings.dead_letter.take_if(|topic| {
                     own.as_ref() == Some(topic)
@@ -155,9 +160,24 @@ impl Authenticated {
                 });
                 self.authorize_queue(&settings).await?;
             }
-            (None, None) => {}
+            (Presence::Deleted(_) | Presence::Missing, None) => {}
         }
         Ok(())
+    }
+
+    /// Checks the topics that a worker has not named, and that its queue keeps for the jobs that were submitted there.
+    async fn authorize_submitted(
+        &self,
+        queue: &GroupName,
+        topics: BTreeSet<TopicName>,
+    ) -> Result<(), AuthError> {
+        match self.authorize_reads(Vec::from_iter(topics)).await {
+            Err(AuthError::Forbidden(detail)) => Err(AuthError::Forbidden(format!(
+                "{detail}, in which jobs were submitted to queue {queue}; grant that right, or give those jobs up \
+                 with `pilgrimage queue set {queue} --topic TOPIC --force`"
+            ))),
+            checked => checked,
+        }
     }
 
     /// Checks messages before they are handed out: the queue may have got other topics meanwhile.

@@ -35,7 +35,7 @@ impl Access {
 
     /// Checks that an ACL can be added.
     pub async fn check_create_acl(&self, rule: AclRule) -> Result<(), AuthError> {
-        let rule = self.storable_acl(rule).await?;
+        let rule = rule.normalized()?;
         self.latest_directory().await.add_acl(&rule).map(drop)
     }
 

@@ -3,7 +3,6 @@
 use super::Access;
 use pilgrimage_core::auth::directory::{self, UserRecord};
 use pilgrimage_core::auth::{AuthError, KafkaRates};
-use pilgrimage_core::types::Capability;
 
 fn rates_of(user: &UserRecord) -> KafkaRates {
     let halves = KafkaRates::halves(user.limits.bytes_per_second);
@@ -26,9 +25,6 @@ impl Access {
         validate_only: bool,
         edit: impl Fn(KafkaRates) -> KafkaRates,
     ) -> Result<(), AuthError> {
-        self.node
-            .require(Capability::KafkaTools, "a Kafka quota")
-            .await?;
         self.edit_directory(|directory| {
             let mut user = directory.user(name)?.clone();
             let rates = edit(rates_of(&user));

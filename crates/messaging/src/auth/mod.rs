@@ -66,7 +66,7 @@ struct Enabled {
 
 /// `N` random bytes in hex.
 fn random_hex<const N: usize>() -> String {
-    directory::hex(&<[u8; N]>::generate())
+    hex::encode(<[u8; N]>::generate())
 }
 
 /// Users, their credentials, rights and quotas, and the audit log.
@@ -156,7 +156,11 @@ impl Access {
             return known.1.clone();
         }
         let is_unchanged = |key| known.0.get(key) == catalog.get(key);
-        if is_unchanged(directory::REVISION) && is_unchanged(SESSION_KEY) {
+        let rights = &known.1.rights;
+        let has_same_letters = !rights.denies_reads()
+            || (is_unchanged(Catalog::LETTER_SOURCES)
+                && (rights.letter_topics()).all(|it| catalog.has_letter_sources(it)));
+        if is_unchanged(directory::REVISION) && is_unchanged(SESSION_KEY) && has_same_letters {
             cached.store(Arc::new((catalog.clone(), known.1.clone())));
             return known.1.clone();
         }
@@ -170,9 +174,14 @@ impl Access {
                 );
                 Directory::default()
             });
+        if directory.rights.denies_reads() {
+            for sources in catalog.all_letter_sources() {
+                directory.rights.add_letter_sources(sources);
+            }
+        }
         if catalog.get(SESSION_KEY).is_some() {
             let key = self.node.keyring().session_key(catalog);
-            directory.signing_key = key.map(|key| directory::hex(&key).into());
+            directory.signing_key = key.map(|key| hex::encode(key).into());
         }
         let directory = Arc::new(directory);
         cached.store(Arc::new((catalog.clone(), directory.clone())));

@@ -17,11 +17,11 @@ use uuid::Uuid;
 
 use super::oidc::{Provider, causes, read_json, trusted};
 use super::{Access, AuditEvent, random_hex, userinfo};
-use pilgrimage_api::v1::{OidcCallback, OidcRedirect, OidcRedirectFields};
+use pilgrimage_api::v1::{OidcCallback, OidcRedirect};
 use pilgrimage_core::auth::sign_on::Profile;
 use pilgrimage_core::auth::{AuthError, Directory, OidcOptions, Proof, Subject, token};
 use pilgrimage_core::text_file;
-use pilgrimage_core::types::{Capability, Code, Secret};
+use pilgrimage_core::types::{Code, Secret};
 
 /// Most requests to the token endpoint at once. Callers without credentials can cause them.
 const CONCURRENT_EXCHANGES: usize = 32;
@@ -71,7 +71,6 @@ impl Client {
 }
 
 /// Single sign-on through one node.
-#[doc(hidden)]
 pub struct SingleSignOn<'a> {
     access: &'a Arc<Access>,
     provider: &'a Provider,
@@ -124,15 +123,9 @@ impl<'a> SingleSignOn<'a> {
         })
     }
 
-    fn check_level(&self) -> Result<(), AuthError> {
-        let catalog = self.access.node.store().catalog();
-        Ok(catalog.require(Capability::SingleSignOn, "single sign-on")?)
-    }
-
     /// Where to send the browser, and what it has to keep until it is back.
     pub async fn start(&self, redirect_uri: &str) -> Result<OidcRedirect, AuthError> {
         check_redirect_uri(redirect_uri)?;
-        self.check_level()?;
         let mut url = endpoint(&*self.provider.discovery().await?, "authorization_endpoint")?;
         let (state, verifier) = (random_hex::<16>(), random_hex::<32>());
         url.query_pairs_mut().extend_pairs([
@@ -145,11 +138,11 @@ impl<'a> SingleSignOn<'a> {
             ("code_challenge", &digest(&verifier)),
             ("code_challenge_method", "S256"),
         ]);
-        Ok(OidcRedirect::from(OidcRedirectFields {
+        Ok(OidcRedirect {
             url: url.into(),
             state,
             code_verifier: verifier.into(),
-        }))
+        })
     }
 
     /// Redeems the provider's code, and returns a session token that every node accepts.
@@ -165,7 +158,6 @@ impl<'a> SingleSignOn<'a> {
                 return Err(AuthError::invalid(detail));
             }
         }
-        self.check_level()?;
         let session = self.open_session(callback).await;
         self.access.audit(AuditEvent {
             event: "login",
@@ -212,14 +204,12 @@ impl<'a> SingleSignOn<'a> {
         let issue = |subject, profile| {
             token::issue_oidc_session(key, (subject, signer, profile), id, expires_at)
         };
-        let may_drop = access.node.allows(Capability::DroppedRoles);
         let session = match issue(subject.clone(), profile.clone()) {
-            Ok(session) if !may_drop || session.expose().len() <= PROXIED_TOKEN_BYTES => session,
-            _ if may_drop => {
+            Ok(session) if session.expose().len() <= PROXIED_TOKEN_BYTES => session,
+            _ => {
                 profile.drop_unused_roles(&mut subject, &directory);
                 issue(subject, profile)?
             }
-            _ => issue(subject, profile.if_incomplete().unwrap_or_default())?,
         };
         Ok((name, session))
     }

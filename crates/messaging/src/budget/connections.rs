@@ -95,6 +95,13 @@ impl Lists {
         Some(self.grace.left(*arrived, now)).filter(|left| !left.is_zero())
     }
 
+    /// The user who has the most, and that user's newest connection, if `holder` may take its place.
+    fn displaceable_by(&self, holder: &Holder) -> Option<(Holder, u64)> {
+        let (other, _, newest) = self.claimed.largest()?;
+        // With a lead of one, the two would displace each other for ever.
+        (self.claimed.len_of(holder) + 1 < self.claimed.len_of(&other)).then_some((other, newest))
+    }
+
     fn remove_of_token(&mut self, id: u64) -> Option<OfToken> {
         let removed = self.of_tokens.remove(&id)?;
         self.by_issuer.remove(&removed.issuer, id);
@@ -219,10 +226,11 @@ impl Connections {
         }
     }
 
-    /// Whether fewer than one of so many `parts` are free, and the caller holds too many to displace others.
-    pub fn are_short_for_caller(&self, parts: usize) -> bool {
-        let claims = self.0.claims.of_caller();
-        claims.free() < claims.size().div_ceil(parts) && claims.try_take(1).is_err()
+    /// Whether fewer than one of so many `parts` are free, and `holder` has too many to displace others.
+    pub fn are_short_for(&self, holder: &Holder, parts: usize) -> bool {
+        let claims = &self.0.claims;
+        claims.free() < claims.size().div_ceil(parts)
+            && self.0.lists().displaceable_by(holder).is_none()
     }
 
     /// How many are open.
@@ -309,12 +317,7 @@ impl Connection {
         let refusal = TooManyConnections(claims.size());
         let mut displaced = None;
         if claims.size() <= claims.used() {
-            let (other, _, newest) = lists.claimed.largest().ok_or(refusal)?;
-            // With a lead of one, the two would displace each other for ever.
-            if lists.claimed.len_of(&other) <= lists.claimed.len_of(&holder) + 1 {
-                return Err(refusal);
-            }
-            displaced = Some((other, newest));
+            displaced = Some(lists.displaceable_by(&holder).ok_or(refusal)?);
         }
         let (abort, _) = lists.arrivals.remove(&self.from, self.id).ok_or(refusal)?;
         if let Some((abort, _)) = displaced.and_then(|(other, id)| lists.claimed.remove(&other, id))
@@ -330,7 +333,8 @@ impl Connection {
         Ok(holder)
     }
 
-    pub(super) fn is_claimed(&self) -> bool {
+    /// Whether a request has claimed it.
+    pub fn is_claimed(&self) -> bool {
         self.claim.get().is_some()
     }
 

@@ -12,10 +12,7 @@ use serde::{Deserialize, Serialize};
 use self::charts::Charts;
 use super::Consumers;
 use crate::QueuePartition;
-use pilgrimage_api::v1::{
-    GroupHistory, GroupHistoryFields, GroupPoint, GroupPointFields, QueueHistory,
-    QueueHistoryFields, QueuePoint, QueuePointFields,
-};
+use pilgrimage_api::v1::{GroupHistory, GroupPoint, QueueHistory, QueuePoint};
 use pilgrimage_core::types::{GroupName, Offset};
 use pilgrimage_node::node::rpc::ask;
 
@@ -28,7 +25,7 @@ pub const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const UNITS: usize = 1000;
 const UNIT_BYTES: usize = 16 * 1024;
 
-/// Request: the node's points of the group or queue of this name. Older nodes refuse it, and have none.
+/// Request: the node's points of the group or queue of this name.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadConsumerHistory {
     name: GroupName,
@@ -58,12 +55,12 @@ fn group_counts(partitions: &[(u64, Offset)]) -> [u64; 3] {
 }
 
 fn group_point((at, [lag, end, partitions]): charts::Point) -> GroupPoint {
-    GroupPoint::from(GroupPointFields {
+    GroupPoint {
         at,
         lag,
         end,
         partitions,
-    })
+    }
 }
 
 fn queue_counts(partitions: &[QueuePartition]) -> [u64; 3] {
@@ -76,12 +73,12 @@ fn queue_counts(partitions: &[QueuePartition]) -> [u64; 3] {
 }
 
 fn queue_point((at, [ready, in_flight, delayed]): charts::Point) -> QueuePoint {
-    QueuePoint::from(QueuePointFields {
+    QueuePoint {
         at,
         ready,
         in_flight,
         delayed,
-    })
+    }
 }
 
 /// One node's points.
@@ -100,14 +97,14 @@ impl Consumers {
     pub async fn group_history(&self, name: &GroupName) -> GroupHistory {
         let points = merge(self.gather_history(name).await.0, |it| it.at);
         let now = self.node.now().0;
-        GroupHistory::from(GroupHistoryFields { now, points })
+        GroupHistory { now, points }
     }
 
     /// The points that the live nodes have of a queue.
     pub async fn queue_history(&self, name: &GroupName) -> QueueHistory {
         let points = merge(self.gather_history(name).await.1, |it| it.at);
         let now = self.node.now().0;
-        QueueHistory::from(QueueHistoryFields { now, points })
+        QueueHistory { now, points }
     }
 
     async fn gather_history(

@@ -8,15 +8,13 @@ use serde::{Deserialize, Serialize};
 use super::Consumers;
 use crate::GroupError;
 use crate::coordinators::coordinator_request;
-use crate::queues::message_error::{MessageError, require_single_messages};
+use crate::queues::message_error::MessageError;
 use crate::queues::{find, keep};
 use pilgrimage_core::record::{StoredRecord, due};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::QUEUE_CANCELLED;
 use pilgrimage_core::tuning::threshold;
-use pilgrimage_core::types::{
-    Capability, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
-};
+use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
 use pilgrimage_engine::queue::{Cancellation, Outlook, Position};
 use pilgrimage_node::shutdown::KeepOpen;
 
@@ -62,12 +60,9 @@ coordinator_request!(
     "/queue/cancel",
     Cancellation,
     |asked, context| {
-        let (now, level) = (context.now, context.level);
+        let now = context.now;
         let queue = find(context, &asked.0)?;
-        let (outcome, changes) = match Capability::FinalCancellations.level() <= level {
-            true => queue.cancel_permanently(asked.1, now)?,
-            false => queue.cancel(asked.1, now)?,
-        };
+        let (outcome, changes) = queue.cancel_permanently(asked.1, now)?;
         // The next message of its key may be free now.
         let notifies = queue.settings().key_ordered && !changes.is_empty();
         keep(context, asked.0, changes, notifies);
@@ -128,7 +123,6 @@ impl QueueMessages {
     }
 
     /// Lists only the delayed messages that `filter` admits.
-    #[doc(hidden)]
     pub fn filtered(mut self, filter: Arc<dyn Admits>) -> Self {
         self.filter = Some(filter);
         self
@@ -136,7 +130,6 @@ impl QueueMessages {
 
     /// The partitions that the queue consumes, with the ids of their topics.
     async fn partitions(&self) -> Result<BTreeMap<(TopicName, Partition), TopicId>, MessageError> {
-        require_single_messages(&self.consumers.node).await?;
         let mut partitions = BTreeMap::new();
         for name in self
             .consumers
@@ -286,7 +279,6 @@ impl QueueMessages {
     }
 
     /// As [`redrive`](Self::redrive). A letter can name any topic; one that fails `may_write` counts as missing.
-    #[doc(hidden)]
     pub async fn redrive_where(
         &self,
         letters: &[(Partition, Offset)],

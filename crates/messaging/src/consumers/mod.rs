@@ -3,6 +3,7 @@
 mod by_key;
 pub mod history;
 pub(crate) mod messages;
+mod of_topic;
 pub(crate) mod queue_health;
 mod reset;
 pub mod trace;
@@ -277,19 +278,16 @@ impl Consumers {
         groups.into_keys().collect()
     }
 
-    /// How many offsets these topics hold, as far as their leaders respond.
+    /// Whether a topic holds records, or has a partition whose leader does not respond.
     #[boxed]
-    pub async fn stored_offsets(&self, topics: &BTreeSet<TopicName>) -> u64 {
-        let mut partitions = BTreeSet::new();
-        for topic in topics.iter().filter_map(|name| self.node.find_topic(name)) {
-            let numbers = 0..topic.entry.settings.partitions;
-            partitions.extend(numbers.map(|number| (topic.entry.id, Partition(number))));
-        }
-        let (_, bounds) = self.bounds_of(partitions, None).await;
-        bounds
-            .values()
-            .map(|(start, end)| end.0.saturating_sub(start.0))
-            .sum()
+    pub async fn may_have_records(&self, name: &TopicName) -> bool {
+        let Ok(Some(topic)) = self.node.known_topic(name).await else {
+            return false;
+        };
+        let count = topic.entry.settings.partitions;
+        let partitions = (0..count).map(|number| (topic.entry.id, Partition(number)));
+        let (_, bounds) = self.bounds_of(partitions.collect(), None).await;
+        bounds.len() < count as usize || bounds.values().any(|(start, end)| start < end)
     }
 
     /// Health samples of the groups and queues that are coordinated here.
@@ -435,7 +433,7 @@ impl Consumers {
                 .any(|it| it.name.as_str() == name.as_str())
         });
         match listed.missing {
-            Some(error) => Err(error.into()),
+            Some(error) => Err(error),
             None => Ok(own.map(|it| it.0).collect()),
         }
     }

@@ -11,10 +11,10 @@ use crate::coordinators::coordinator_request;
 use crate::queues::{QueuePartition, find};
 use pilgrimage_core::health::{HealthState, Holdup, Lane, QueueMetrics, Sample};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName};
+use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::{Counts, Settings};
 
-/// Returns the messages that keep failing, and how many wait behind delayed ones. From cluster level 4.
+/// Returns the messages that keep failing, and how many wait behind delayed ones.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindObstacles(GroupName);
 
@@ -29,7 +29,7 @@ coordinator_request!(
     }
 );
 
-/// Returns how many milliseconds longer retention spares the unfinished messages.
+/// Returns when retention stops sparing the unfinished messages, which it never does. Only versions up to 0.8.0 send it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadKeptFor(GroupName);
 
@@ -38,12 +38,12 @@ coordinator_request!(
     "/queue/kept-for",
     Option<u64>,
     |asked, context| {
-        let now = context.now;
-        Ok(find(context, &asked.0)?.kept_for(now))
+        find(context, &asked.0)?;
+        Ok(None)
     }
 );
 
-/// Returns the age of the oldest lock in milliseconds. From cluster level 5.
+/// Returns the age of the oldest lock in milliseconds.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadOldestLock(GroupName);
 
@@ -57,15 +57,6 @@ coordinator_request!(
     }
 );
 
-/// Returns whether a consumer has asked for messages lately. Only versions up to 0.7.0 send it.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct IsPolled(GroupName);
-
-coordinator_request!(IsPolled, "/queue/is-polled", bool, |asked, context| {
-    let now = context.now;
-    Ok(find(context, &asked.0)?.is_polled(now))
-});
-
 impl Consumers {
     /// The age in milliseconds of the oldest lock in a queue with these partitions.
     #[boxed]
@@ -77,33 +68,11 @@ impl Consumers {
         let has_locks = partitions
             .iter()
             .any(|at| at.standing.counts.in_flight != 0);
-        if !has_locks || !self.node.allows(Capability::ConsumerWaits) {
+        if !has_locks {
             return Ok(None);
         }
         let request = ReadOldestLock(queue.clone());
         self.coordinators.request(queue, request).await
-    }
-
-    /// None if retention threatens none of the queue's messages, or the queue does not protect them.
-    async fn kept_for(
-        &self,
-        queue: &GroupName,
-        partitions: &[QueuePartition],
-    ) -> Result<Option<u64>, GroupError> {
-        let is_at_risk = |at: &QueuePartition| {
-            let counts = &at.standing.counts;
-            at.unseen() + counts.waiting + counts.delayed != 0
-                && self.node.find_topic(&at.topic).is_some_and(|topic| {
-                    let settings = &topic.entry.settings;
-                    settings.retention_ms.is_some() || settings.retention_bytes.is_some()
-                })
-        };
-        if !self.node.allows(Capability::QueueRetention) || !partitions.iter().any(is_at_risk) {
-            return Ok(None);
-        }
-        self.coordinators
-            .request(queue, ReadKeptFor(queue.clone()))
-            .await
     }
 
     /// Marks the queues without a worker that consume only dead-letter topics. One listing serves them all.
@@ -150,7 +119,7 @@ impl Consumers {
         let (mut is_full, mut metrics) = (self.queues.full.warning(queue).is_some(), None);
         let is_partial = partitions.iter().any(|at| at.end.is_none());
         let counted = async {
-            if self.queues.message_reader.has_scans()
+            if self.coordinators.has_groups()
                 && counts.in_flight + counts.waiting + counts.delayed != 0
             {
                 let (retried, blocked) = self
@@ -190,7 +159,6 @@ impl Consumers {
             } else if is_waiting {
                 sample.is_limited = self.queues.message_reader.state(queue).await?.is_limited;
             }
-            sample.kept_for_ms = self.kept_for(queue, partitions).await?;
             let settings = match settings {
                 Some(settings) => settings,
                 None => self.queues.queue_settings(queue).await?,

@@ -12,7 +12,7 @@ use crate::groups::offsets::AT_ONCE;
 use pilgrimage_core::health::{Sample, Withheld};
 use pilgrimage_core::record::{Header, TransactionTag};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Offset};
+use pilgrimage_core::types::Offset;
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::partition::PartitionHandle;
 
@@ -20,7 +20,7 @@ use pilgrimage_node::partition::PartitionHandle;
 const READ_BYTES: usize = 1024 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns what open transactions hide in a partition. From cluster level 5.
+/// Returns what open transactions hide in a partition.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct FindWithheld(PartitionKey);
 
@@ -35,9 +35,6 @@ impl Consumers {
     /// Adds to each sample what is withheld in its partitions. Each leader gets one request for each partition.
     #[boxed]
     pub async fn add_withheld(&self, samples: Vec<&mut Sample>) {
-        if !self.node.allows(Capability::ConsumerWaits) {
-            return;
-        }
         let mut keys = BTreeSet::new();
         for sample in &samples {
             for &(topic, partition, _) in &sample.positions {

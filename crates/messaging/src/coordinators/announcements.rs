@@ -1,4 +1,4 @@
-//! The long poll for the results that a coordinator announces (PROTOCOL Q35). From cluster level 9.
+//! The long poll for the results that a coordinator announces (PROTOCOL Q35).
 
 use std::time::Duration;
 

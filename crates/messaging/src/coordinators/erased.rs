@@ -5,11 +5,10 @@ use std::any::Any;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::CoordinatorRequest;
 use super::error::Denial;
-use super::{CoordinatorRequest, released};
 use crate::objects::{Creator, Growth, creator};
 use pilgrimage_cluster::{Body, WireError, body_of, decode};
-use pilgrimage_metadata::Catalog;
 use pilgrimage_node::coordinator::{Context, Lost};
 use pilgrimage_node::node::rpc::{AskError, NotLeader, PartitionKey, PeerError, decode_response};
 
@@ -29,14 +28,14 @@ impl AnyResponse {
 /// What a node returns for a request to one of its coordinators.
 pub(super) type Outcome<T = AnyResponse, E = Denial> = Result<Result<T, E>, NotLeader>;
 
-pub(super) type SentDenial = PeerError<Denial, released::Denial>;
+pub(super) type SentDenial = PeerError<Denial>;
 
 /// A request on its way to the node that leads the coordinator's partition.
 #[derive(Serialize, Deserialize)]
 struct ToCoordinator<Q> {
     key: PartitionKey,
     question: Q,
-    /// Who is charged for what the request creates. Older binaries ignore it.
+    /// Who is charged for what the request creates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     creator: Creator,
 }
@@ -76,7 +75,7 @@ pub(super) trait AnyRequest: Send + Sync {
     fn duplicate(&self) -> Box<dyn AnyRequest>;
     fn run(self: Box<Self>, context: &mut Context<'_>) -> Result<AnyResponse, Denial>;
     fn encode(&self, key: PartitionKey) -> Result<Body, WireError>;
-    fn encode_outcome(&self, outcome: Outcome, catalog: &Catalog) -> Result<Body, WireError>;
+    fn encode_outcome(&self, outcome: Outcome) -> Result<Body, WireError>;
     fn decode_outcome(&self, frame: Bytes) -> Result<Outcome, AskError>;
 }
 
@@ -117,9 +116,9 @@ impl<Q: CoordinatorRequest> AnyRequest for Q {
         )
     }
 
-    fn encode_outcome(&self, outcome: Outcome, catalog: &Catalog) -> Result<Body, WireError> {
+    fn encode_outcome(&self, outcome: Outcome) -> Result<Body, WireError> {
         let typed: Outcome<Q::Response> = outcome.map(|response| response?.downcast());
-        let sent = typed.map(|response| response.map_err(|it| SentDenial::new(it, catalog)));
+        let sent = typed.map(|response| response.map_err(SentDenial::Typed));
         body_of(&sent, &[])
     }
 

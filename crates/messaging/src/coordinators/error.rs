@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Coordinators, released};
+use super::Coordinators;
 use crate::objects::NoRoom;
 use crate::{FetchError, ProduceError};
 use pilgrimage_api::v1::RefusalCause;
@@ -12,13 +12,12 @@ use pilgrimage_core::types::{
 };
 use pilgrimage_engine::group;
 use pilgrimage_engine::queue;
-use pilgrimage_macros::released_as;
 use pilgrimage_node::coordinator::Lost;
 use pilgrimage_node::node::{RouteError, TopicError};
 
 /// What the coordinator of a group said instead of an answer.
-#[released_as(denial, released::recognise)]
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum Denial {
     /// Nobody has read under this name, or it was deleted.
     #[error("there is no group {0}")]
@@ -32,7 +31,7 @@ pub enum Denial {
     /// Groups and queues share their names.
     #[error("{0} is a consumer group, not a queue: groups and queues share their names")]
     IsGroup(GroupName),
-    /// Only Kafka clients can join the group or move its offsets now. Occurs from cluster level 3.
+    /// Only Kafka clients can join the group or move its offsets now.
     #[error("group {0} has members that use the Kafka protocol; stop them first")]
     HasKafkaMembers(GroupName),
     /// Another transaction was sent under this key.
@@ -68,48 +67,36 @@ pub enum Denial {
     #[error(transparent)]
     Lost(#[from] Lost),
     /// The coordinator's node is too near its memory limit for new work.
-    #[unreleased(released::memory_pressure)]
     #[error("the coordinator of {partition} is near its memory_limit; try again shortly")]
     MemoryPressure {
         /// The coordinator's partition.
         partition: TopicPartition,
     },
     /// The memory budget for objects is too small for what the request adds.
-    #[unreleased(released::no_room)]
     #[error("memory_limit {0}")]
     NoRoom(String),
     /// The change would destroy dead letters that are not copied yet.
-    #[unreleased(released::uncopied)]
     #[error(transparent)]
     Uncopied(#[from] queue::UncopiedLetters),
     /// The queue has not read the record that is to be cancelled.
-    #[unreleased(released::unread)]
-    #[error("cancellation {UNREAD}")]
+    #[error(
+        "cancellation must wait until the queue has read the record, which is behind a backlog or an open \
+         transaction; retry, or write a tombstone"
+    )]
     Unread,
     /// The state of the queue, a topic or the cluster does not allow this value of `latest_per_key`.
-    #[unreleased(released::latest_per_key)]
     #[error("latest_per_key {0}")]
     LatestPerKey(String),
-    /// The cluster level is too low for a forced deletion.
-    #[unreleased(released::cannot_force)]
-    #[error("force {0}")]
-    CannotForce(String),
     /// The cluster level is too low for the request.
-    #[unreleased(released::level_too_low)]
     #[error("{0}")]
     LevelTooLow(String),
     /// The change of the queue's topics could deliver cancelled messages.
-    #[unreleased(released::endangers_cancellations)]
     #[error(transparent)]
     EndangersCancellations(InvalidSettings),
     /// A redrive stopped at a dead letter that it cannot take.
-    #[unreleased(released::letter_unavailable)]
     #[error("dead letter {0}")]
     LetterUnavailable(String),
 }
-
-pub(super) const UNREAD: &str = "must wait until the queue has read the record, which is behind a backlog or an open \
-    transaction; retry, or write a tombstone";
 
 impl Denial {
     /// The refusal of the coordinator of `partition`.
@@ -132,12 +119,12 @@ impl From<queue::CancelError> for Denial {
 }
 
 /// Why a group or a queue did not do what it was asked.
-#[released_as(group_error)]
 #[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
 pub enum GroupError {
     /// The coordinator said so.
     #[error(transparent)]
-    Denied(#[released_as(released::Denial)] Denial),
+    Denied(Denial),
     /// The member has read from before the partition was given to it anew, or was reset.
     #[error(
         "{0} is already committed that far, or was reassigned or reset since the member read it; poll \
@@ -155,21 +142,13 @@ pub enum GroupError {
     Name(#[from] InvalidName),
     /// A topic is not there, or cannot be made.
     #[error(transparent)]
-    Topic(
-        #[from]
-        #[released_as(released::TopicError)]
-        TopicError,
-    ),
+    Topic(#[from] TopicError),
     /// Records could not be read.
     #[error(transparent)]
     Fetch(#[from] FetchError),
     /// Records could not be written.
     #[error(transparent)]
-    Produce(
-        #[from]
-        #[released_as(released::ProduceError)]
-        ProduceError,
-    ),
+    Produce(#[from] ProduceError),
     /// A queue takes its messages from other topics.
     #[error("queue {queue} does not consume topic {topic}")]
     NotItsTopic {
@@ -187,7 +166,7 @@ pub enum GroupError {
     TransactionTooLarge,
     /// The transaction is decided, and all of it will happen; not all of it has yet.
     #[error("the transaction is committed, but not all of its records are visible yet: {0}")]
-    NotAllThereYet(#[released_as(Box<Self>)] Box<Self>),
+    NotAllThereYet(Box<Self>),
     /// The coordinator could not be asked, or did not answer.
     #[error(transparent)]
     Route(#[from] RouteError),
@@ -203,12 +182,13 @@ impl GroupError {
     /// The refused setting of a queue, by the name that it has in a request.
     pub fn setting(&self) -> Option<&str> {
         match self {
-            // The released settings have other names for durations.
+            // `Settings` has other names for durations.
             Self::Denied(Denial::Queue(queue::Refusal::Settings(it))) => Some(match &*it.setting {
                 "backoff_max_ms" => "max_backoff",
                 other => other.trim_end_matches("_ms"),
             }),
             Self::Denied(Denial::EndangersCancellations(it)) => Some(&*it.setting),
+            Self::Topic(TopicError::NeedsForce(it)) => Some(&*it.setting),
             Self::Denied(Denial::LatestPerKey(_)) => Some("latest_per_key"),
             Self::Denied(Denial::Queue(queue::Refusal::KeyOrderIsFixed)) => Some("key_ordered"),
             _ => None,
@@ -245,17 +225,13 @@ impl GroupError {
                 },
                 Denial::Lost(Lost::Overloaded) => Code::Overloaded,
                 Denial::Lost(Lost::NotHere) => Code::NoLeader,
-                Denial::Lost(Lost::Refused(error)) => {
-                    ProduceError::Append(error.clone().into()).code()
-                }
+                Denial::Lost(Lost::Refused(error)) => ProduceError::Append(error.clone()).code(),
                 Denial::Lost(Lost::Unknown(_)) => Code::LeadershipLost,
                 Denial::MemoryPressure { .. } | Denial::Uncopied(_) | Denial::Unread => {
                     Code::Overloaded
                 }
                 Denial::NoRoom(_) => Code::LimitReached,
-                Denial::LatestPerKey(_) | Denial::CannotForce(_) | Denial::LevelTooLow(_) => {
-                    Code::Conflict
-                }
+                Denial::LatestPerKey(_) | Denial::LevelTooLow(_) => Code::Conflict,
                 Denial::LetterUnavailable(_) | Denial::EndangersCancellations(_) => {
                     Code::InvalidSettings
                 }
@@ -297,5 +273,65 @@ impl Coordinators {
             _ => None,
         };
         explained.unwrap_or(GroupError::Denied(denial))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RecordRefusal;
+    use pilgrimage_engine::queue::UncopiedLetters;
+    use pilgrimage_node::partition::{AppendError, MaintainError};
+
+    #[test]
+    fn each_cause_has_its_code() {
+        let partition = || TopicPartition {
+            topic: "t".parse().unwrap(),
+            partition: Partition(0),
+        };
+        let why = || String::from("why");
+        let denied = GroupError::Denied;
+        let maintain = |error| GroupError::Topic(TopicError::Maintain(error));
+        let pressure = AppendError::MemoryPressure {
+            partition: partition(),
+        };
+        let violation = ProduceError::Partial(Box::new(RecordRefusal::Schema(why()).at(1)));
+        for (error, code) in [
+            (denied(Denial::NoRoom(why())), Code::LimitReached),
+            (
+                denied(UncopiedLetters { why: why() }.into()),
+                Code::Overloaded,
+            ),
+            (denied(Denial::Unread), Code::Overloaded),
+            (denied(Denial::LatestPerKey(why())), Code::Conflict),
+            (
+                denied(Denial::LetterUnavailable(why())),
+                Code::InvalidSettings,
+            ),
+            (
+                denied(Denial::MemoryPressure {
+                    partition: partition(),
+                }),
+                Code::Overloaded,
+            ),
+            (ProduceError::from(pressure).into(), Code::Overloaded),
+            (violation.into(), Code::InvalidRecord),
+            (TopicError::MemoryPressure(why()).into(), Code::Overloaded),
+            (
+                TopicError::from(UncopiedLetters { why: why() }).into(),
+                Code::Overloaded,
+            ),
+            (
+                maintain(MaintainError::NoSpace(partition())),
+                Code::InsufficientStorage,
+            ),
+            (maintain(MaintainError::Kept(partition())), Code::Overloaded),
+            (
+                maintain(MaintainError::Unconfirmed(partition())),
+                Code::AckTimeout,
+            ),
+        ] {
+            assert_eq!(error.code(), code, "{error}");
+        }
     }
 }

@@ -4,7 +4,6 @@
 pub(super) mod announcements;
 mod erased;
 pub mod error;
-pub mod released;
 mod runner;
 pub(super) mod stable_offset;
 pub(super) mod wakeups;
@@ -355,7 +354,7 @@ impl Coordinators {
         } = received;
         let holder = creator.map_or_else(Holder::default, Holder::user);
         let outcome = holder.scope(self.run_here(key.partition, &*request)).await;
-        request.encode_outcome(outcome, &self.node.store().catalog())
+        request.encode_outcome(outcome)
     }
 
     /// Runs a request on the node that leads the group's partition.
@@ -514,7 +513,7 @@ impl Coordinators {
         for response in join_all(asked).await {
             match response {
                 Ok(of_one) => listed.all.extend(of_one),
-                Err(error) => listed.missing = Some(error.into()),
+                Err(error) => listed.missing = Some(error),
             }
         }
         listed.all.sort_by(|(a, _), (b, _)| a.cmp(b));
@@ -531,7 +530,7 @@ pub struct Listed<T> {
     /// What there is, by name.
     pub all: Vec<T>,
     /// Why some are not among them; none if these are all.
-    pub missing: Option<released::GroupError>,
+    pub missing: Option<GroupError>,
     /// Whether others come after the last one.
     pub more: bool,
 }

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::Coordinators;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Partition};
+use pilgrimage_core::types::Partition;
 use pilgrimage_node::coordinator::Woken;
 use pilgrimage_node::node::rpc::ask;
 use pilgrimage_node::node::{Route, Site, Topic};
@@ -16,7 +16,7 @@ use pilgrimage_node::node::{Route, Site, Topic};
 /// How long a poll waits for a wake-up.
 const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The response is none if the node does not lead the partition. From cluster level 7.
+/// The response is none if the node does not lead the partition.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ReadWakeups {
     partition: Partition,
@@ -38,11 +38,10 @@ impl Coordinators {
         let route = Route::new(&self.node, topic, partition, true);
         match route.site().await.ok()? {
             Site::Here(_) => self.serve_wakeups(request).await,
-            Site::There(node) if self.node.allows(Capability::QueueWakeups) => {
+            Site::There(node) => {
                 let sent = self.node.peering().ask(node, &request, &[]);
                 route.send(node, sent).await.ok()??.0
             }
-            Site::There(_) => None,
         }
     }
 

@@ -6,16 +6,16 @@ use serde::{Deserialize, Serialize};
 
 use super::handled::redrive_group;
 use super::headers::is_letter_of;
-use super::redrive::Redrive;
+use super::redrive::{OnRefusal, Redrive, Sender};
 use super::retry::Retries;
 use super::{DeadLetters, MayWrite};
 use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
-use crate::queues::message_error::{MessageError, require_single_messages};
+use crate::queues::message_error::MessageError;
 use crate::{FetchError, GroupError};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::telemetry::{QUEUE_DISCARDED, QUEUE_REDRIVEN};
-use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
 use pilgrimage_engine::group::{
     Group, Offsets, REDRIVE, REMOVED_RUNS, forget_letters_from, remove_letters,
 };
@@ -82,7 +82,7 @@ impl DeadLetters {
         offsets: &Offsets,
         ends: &Offsets,
     ) -> Result<(), GroupError> {
-        if !group.as_str().ends_with(REDRIVE) || !self.node.allows(Capability::SingleMessages) {
+        if !group.as_str().ends_with(REDRIVE) {
             return Ok(());
         }
         let ends = offsets
@@ -111,22 +111,20 @@ impl DeadLetters {
     ) -> Result<(usize, Retries), MessageError> {
         let Chosen { topic, mut request } = self.choose(queue, letters).await?;
         let redrive = Redrive::new(self, queue, &topic, may_write).await?;
-        let (mut sent, mut failure, mut retries) = (0, None, Retries::new());
-        for (partition, offset) in std::mem::take(&mut request.letters) {
-            let sending = async {
-                let letter = self.letter(queue, &topic, partition, offset).await?;
-                let sent = redrive.send(partition, letter, &mut retries);
-                Ok::<_, MessageError>(sent.await?)
-            };
-            match sending.await {
-                Ok(is_new) => sent += usize::from(is_new),
-                Err(error) => {
-                    failure = Some(error);
-                    break;
-                }
+        let (mut sender, mut unread) = (Sender::new(&redrive, OnRefusal::Stop), None);
+        for &(partition, offset) in &request.letters {
+            match self.letter(queue, &topic, partition, offset).await {
+                Ok(letter) => sender.add(partition, letter).await,
+                Err(error) => unread = Some(error),
             }
-            request.letters.push((partition, offset));
+            if unread.is_some() || sender.failure.is_some() {
+                break;
+            }
         }
+        sender.flush().await;
+        let failure = sender.failure.map(|(_, error)| error.into()).or(unread);
+        let (sent, retries) = (sender.sent, sender.retries);
+        request.letters = sender.handled;
         metrics::counter!(QUEUE_REDRIVEN).increment(sent as u64);
         // First, so that a repeated retry finds either its copy's name or its letter.
         self.note_retries(queue, retries.clone()).await?;
@@ -140,11 +138,19 @@ impl DeadLetters {
         queue: &GroupName,
         letters: &[(Partition, Offset)],
     ) -> Result<usize, MessageError> {
-        let discarded = self
-            .remove(self.choose(queue, letters).await?.request)
-            .await?;
+        let discarded = self.settle_chosen(queue, letters).await?;
         metrics::counter!(QUEUE_DISCARDED).increment(discarded as u64);
         Ok(discarded)
+    }
+
+    /// The same for letters whose message is sent in another way.
+    pub(crate) async fn settle_chosen(
+        &self,
+        queue: &GroupName,
+        letters: &[(Partition, Offset)],
+    ) -> Result<usize, MessageError> {
+        let request = self.choose(queue, letters).await?.request;
+        Ok(self.remove(request).await?)
     }
 
     /// Stores that a redrive has handled these letters of a topic whose logs begin at `starts`.
@@ -179,7 +185,6 @@ impl DeadLetters {
         queue: &GroupName,
         letters: &[(Partition, Offset)],
     ) -> Result<Chosen, MessageError> {
-        require_single_messages(&self.node).await?;
         let none = || MessageError::NotFound("there are no dead letters".into());
         let topic = self.await_dead(queue).await?;
         let topic = topic.ok_or_else(none)?;

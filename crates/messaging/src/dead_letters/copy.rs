@@ -6,14 +6,14 @@ use bytes::Bytes;
 
 use super::DeadLetters;
 use super::headers::{CUT, DEAD_LETTER_HEADERS, EVENT, LAPSE, STACK, message_of};
-use crate::read::{RecordCursor, report_corrupt};
+use crate::read::{Amount, RecordCursor, report_corrupt};
 use crate::{FetchError, GroupError, ProduceError};
 use pilgrimage_core::record::{
     BatchError, Fingerprint, Format, Lineage, Record, RecordId, StoredRecord, hash_key,
 };
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::threshold;
-use pilgrimage_core::types::{Capability, Code, GroupName, TopicName, TopicPartition, limits};
+use pilgrimage_core::types::{Code, GroupName, TopicName, TopicPartition, limits};
 use pilgrimage_engine::queue::{Cause, DeadLetter, Token};
 
 /// Bytes after which no further message joins an append.
@@ -47,9 +47,8 @@ struct Letter {
 }
 
 impl Letter {
-    fn new(queue: &GroupName, topic: &TopicName, (dead, stored): Original<'_>, level: u32) -> Self {
-        let names_event =
-            queue.subscription().is_some() && Capability::EventIdentity.level() <= level;
+    fn new(queue: &GroupName, topic: &TopicName, (dead, stored): Original<'_>) -> Self {
+        let names_event = queue.subscription().is_some();
         let event = stored.as_ref().filter(|_| names_event).map(|stored| {
             let lineage = Lineage::of_copy(dead.topic, &stored.record);
             let event = lineage.map_or(RecordId::of(dead.partition, stored), |it| it.event);
@@ -92,8 +91,8 @@ impl Letter {
         }
     }
 
-    /// The records that can stand for it at this cluster level, the most complete first.
-    fn forms(&self, level: u32) -> impl Iterator<Item = Record> {
+    /// The records that can stand for it, the most complete first.
+    fn forms(&self) -> impl Iterator<Item = Record> {
         let cuts = [
             None,
             Some("headers"),
@@ -110,9 +109,7 @@ impl Letter {
                 record.value = record.value.filter(|_| cut == "headers");
             }
             record.headers.extend(self.headers.iter().cloned());
-            let takes_any = Capability::AnyHeaders.level() <= level;
-            (takes_any || cut == Some(EVERYTHING) || record.check(u32::MAX).is_ok())
-                .then_some(record)
+            Some(record)
         })
     }
 }
@@ -189,10 +186,10 @@ impl DeadLetters {
             return Ok(read?);
         }
         let may_hold_contents = self.prepare_topic(queue, &topic, to).await?;
-        let level = self.node.store().catalog().level();
+        self.note_source(&topic, to).await?;
         let (mut letters, mut records) = (Vec::new(), Vec::new());
         for original in originals {
-            let mut letter = Letter::new(queue, &topic, original, level);
+            let mut letter = Letter::new(queue, &topic, original);
             letter.message = letter.message.filter(|_| may_hold_contents);
             if let Some((message, stack)) = letter
                 .message
@@ -206,19 +203,14 @@ impl DeadLetters {
                     .headers
                     .insert(0, (LAPSE.into(), Bytes::from(*lapse)));
             }
-            records.extend(
-                letter
-                    .forms(level)
-                    .next()
-                    .map(|it| (letter.key.clone(), it)),
-            );
+            records.extend(letter.forms().next().map(|it| (letter.key.clone(), it)));
             letters.push(letter);
         }
         let are_stored = self.writer.copy_each_once(to, records).await.is_ok();
         for letter in &letters {
             // One letter may have spoilt the append for all.
             if !are_stored {
-                self.write_alone(to, letter, level).await?;
+                self.write_alone(to, letter).await?;
             }
             copied.push(letter.token);
         }
@@ -243,7 +235,8 @@ impl DeadLetters {
                 .first()
                 .is_some_and(|next| next.offset.0 == offset.0 + 1);
             let wanted = if is_dense { READ_BYTES } else { 1 };
-            match self.reader.fetch(topic, partition, offset, wanted).await {
+            let amount = Amount::part(wanted, rest.len());
+            match self.reader.fetch(topic, partition, offset, amount).await {
                 Ok(fetched) => {
                     let cursor =
                         RecordCursor::open(self.reader.decompression(), fetched.batches).await;
@@ -280,13 +273,8 @@ impl DeadLetters {
     }
 
     /// Writes a letter in the most complete form that the topic takes.
-    async fn write_alone(
-        &self,
-        to: &TopicName,
-        letter: &Letter,
-        level: u32,
-    ) -> Result<(), ProduceError> {
-        let (forms, mut result) = (Vec::from_iter(letter.forms(level)), Ok(()));
+    async fn write_alone(&self, to: &TopicName, letter: &Letter) -> Result<(), ProduceError> {
+        let (forms, mut result) = (Vec::from_iter(letter.forms()), Ok(()));
         for record in forms {
             let write = |key| self.writer.copy_each_once(to, vec![(key, record.clone())]);
             result = write(letter.key.clone()).await;

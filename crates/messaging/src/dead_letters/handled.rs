@@ -7,9 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::DeadLetters;
 use crate::GroupError;
 use crate::coordinators::coordinator_request;
-use crate::coordinators::error::Denial;
-use crate::groups::requests::DescribeGroup;
-use pilgrimage_core::types::{Capability, GroupName, InvalidName, Offset, Partition, TopicId};
+use pilgrimage_core::types::{GroupName, InvalidName, Offset, Partition, TopicId};
 use pilgrimage_engine::group::{REDRIVE, Removed, removed_letters};
 use pilgrimage_node::coordinator::{Subject, SubjectState};
 
@@ -72,19 +70,8 @@ impl DeadLetters {
         let Ok(group) = redrive_group(queue) else {
             return Ok(HandledLetters::default());
         };
-        if self.node.allows_by_now(Capability::SingleMessages).await {
-            let request = FindRemoved(group.clone(), topic);
-            let (removed, redriven) = self.coordinators.request(&group, request).await?;
-            return Ok(HandledLetters { removed, redriven });
-        }
-        let request = DescribeGroup(group.clone());
-        let redriven = match self.coordinators.request(&group, request).await {
-            Err(GroupError::Denied(Denial::NotFound(_))) => None,
-            described => described?.offsets.remove(&topic),
-        };
-        Ok(HandledLetters {
-            removed: Removed::default(),
-            redriven: redriven.unwrap_or_default(),
-        })
+        let request = FindRemoved(group.clone(), topic);
+        let (removed, redriven) = self.coordinators.request(&group, request).await?;
+        Ok(HandledLetters { removed, redriven })
     }
 }

@@ -3,7 +3,7 @@
 use pilgrimage_core::record::{
     DEAD_LETTER_QUEUE, Lineage, Record, RecordId, RedrivenCopy, StoredRecord, says_when,
 };
-use pilgrimage_core::types::GroupName;
+use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp};
 
 /// Headers of a dead letter: which queue gave the message up, where it stood and its time, after how many
 /// deliveries, and why.
@@ -18,13 +18,13 @@ pub const DEAD_LETTER_HEADERS: [&str; 7] = [
 ];
 /// Says what of the message is left out, because it does not fit into the dead-letter topic or must not be uploaded.
 pub(super) const CUT: &str = "dead-letter-cut";
-/// The stack trace of a job's last failure, if its worker has sent one. From cluster level 9.
+/// The stack trace of a job's last failure, if its worker has sent one.
 pub(super) const STACK: &str = "dead-letter-stack";
-/// The job's error if its last lock or its timeout has expired, because the reason is the same for both. From cluster level 9.
+/// The job's error if its last lock or its timeout has expired, because the reason is the same for both.
 pub(super) const LAPSE: &str = "dead-letter-lapse";
 /// Where a letter stood at first that was put behind others.
 pub(super) const FIRST: &str = "dead-letter-first";
-/// In a subscription's letter, its event and the generation of its last delivery, as `ID/GENERATION`. From cluster level 7.
+/// In a subscription's letter, its event and the generation of its last delivery, as `ID/GENERATION`.
 pub(super) const EVENT: &str = "dead-letter-event";
 
 /// Whether a header tells of a death, or of when the message was to be delivered at first.
@@ -44,6 +44,21 @@ pub(crate) fn header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
 /// Whether `queue` has given this letter up. Several queues may share a dead-letter topic.
 pub(super) fn is_letter_of(queue: &GroupName, letter: &StoredRecord) -> bool {
     header(&letter.record, DEAD_LETTER_QUEUE) == Some(queue.as_str())
+}
+
+/// A record that has died. Its timestamp tells it from one of an earlier topic of the same name.
+pub(crate) type Origin = (Partition, Offset, Timestamp);
+
+/// The queue that has given a letter up, and the topic and record of its message.
+pub(super) fn origin_of(letter: &Record) -> Option<(&str, &str, Origin)> {
+    let [queue, topic, partition, offset, time, ..] =
+        DEAD_LETTER_HEADERS.map(|name| header(letter, name));
+    let origin = (
+        Partition(partition?.parse().ok()?),
+        Offset(offset?.parse().ok()?),
+        Timestamp(time?.parse().ok()?),
+    );
+    Some((queue?, topic?, origin))
 }
 
 /// A letter's lineage, and the generation in which its message died if it says so. Without [`EVENT`], the dead record

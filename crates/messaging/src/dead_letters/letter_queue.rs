@@ -1,5 +1,5 @@
 //! A dead-letter topic that is an SQS queue itself. A letter can leave through that queue or through a redrive of its
-//! source, and must not leave twice. The requests are from cluster level 5.
+//! source, and must not leave twice.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::GroupError;
 use crate::coordinators::{Coordinators, coordinator_request};
 use crate::queues::{find, keep};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Code, GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_core::types::{Code, GroupName, Offset, Partition, TopicId, TopicName};
 use pilgrimage_engine::queue::{Position, Ranges};
 
 /// How long an empty receive waits for the letters that it has caused.
@@ -75,7 +75,7 @@ impl<'a> LetterQueue<'a> {
     /// Other queues on the topic only observe its letters.
     pub(super) fn of(letters: &'a DeadLetters, topic: &TopicName) -> Option<Self> {
         let store = letters.topics.sqs();
-        if !letters.node.allows(Capability::SqsRedrive) || !store.has_profile(topic) {
+        if !store.has_profile(topic) {
             return None;
         }
         Some(Self {
@@ -124,7 +124,7 @@ impl DeadLetters {
         let request = FindSources(topic.clone());
         let listed = self.coordinators.request_all(request).await;
         let names = listed.all.into_iter().map(|it| it.0).collect();
-        listed.missing.map_or(Ok(names), |error| Err(error.into()))
+        listed.missing.map_or(Ok(names), Err)
     }
 
     /// Waits briefly until the queue's dead messages are in its dead-letter topic.

@@ -13,7 +13,7 @@ use crate::{FetchError, GroupError};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::threshold;
-use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicName};
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName};
 use pilgrimage_engine::queue::Standing;
 use pilgrimage_node::read_memory::step_aside;
 
@@ -36,8 +36,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub struct PendingLetter {
     /// The dead-letter topic.
     pub topic: TopicName,
-    /// For how many more milliseconds that topic's retention time keeps the letter; none if it has no such limit.
-    pub kept_for_ms: Option<u64>,
     /// Whether a partition has a pending letter that is too far back for lists and searches to reach.
     pub is_beyond_search: bool,
 }
@@ -103,8 +101,7 @@ impl DeadLetters {
         };
         let topic = &found.entry.name;
         let handled = self.handled(queue, found.entry.id).await?;
-        let mut oldest: Option<Timestamp> = None;
-        let mut is_beyond_search = false;
+        let (mut is_found, mut is_beyond_search) = (false, false);
         for partition in (0..self.reader.partition_count(topic)?).map(Partition) {
             let (start, end) = self.reader.bounds(topic, partition).await?;
             let first = handled.first_open(partition, start);
@@ -126,7 +123,7 @@ impl DeadLetters {
                     Err(error) => (Vec::new(), error.goes_on().ok_or(error)?),
                 };
                 if let Some(letter) = letters.iter().find(is_pending) {
-                    oldest = oldest.into_iter().chain([letter.timestamp]).min();
+                    is_found = true;
                     is_beyond_search |= letter.offset.0 + LOOKED_AT < end.0;
                     break;
                 }
@@ -136,14 +133,9 @@ impl DeadLetters {
                 at = next;
             }
         }
-        Ok(oldest.map(|written| {
-            let age = self.node.now().0.saturating_sub(written.0).max(0);
-            let retention = found.entry.settings.retention_ms;
-            PendingLetter {
-                topic: topic.clone(),
-                kept_for_ms: retention.map(|ms| ms.saturating_sub(age.unsigned_abs())),
-                is_beyond_search,
-            }
+        Ok(is_found.then(|| PendingLetter {
+            topic: topic.clone(),
+            is_beyond_search,
         }))
     }
 
@@ -220,7 +212,7 @@ impl DeadLetters {
     }
 
     /// The newest letters between these offsets, and whether others were left out.
-    pub(super) async fn letters_in(
+    async fn letters_in(
         &self,
         is_listed: &(dyn Fn(&StoredRecord) -> bool + Sync),
         topic: &TopicName,

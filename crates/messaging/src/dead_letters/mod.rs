@@ -1,21 +1,28 @@
 //! Dead letters: copying them to their topic, listing, redriving and discarding them.
 
+pub(crate) mod by_origin;
 pub(crate) mod chosen;
 pub(crate) mod copier;
 mod copy;
+mod first_pending;
 pub(crate) mod handled;
 pub(crate) mod headers;
 pub(crate) mod letter_queue;
 mod list;
+mod losses;
 pub(crate) mod of_key;
+mod of_partition;
 mod redrive;
 pub(crate) mod retry;
 mod settle;
+pub(crate) mod sources;
 mod topic;
 
+pub(crate) use first_pending::LetterCursor;
 pub use headers::DEAD_LETTER_HEADERS;
 pub use list::PendingLetter;
 pub(crate) use redrive::MayWrite;
+pub use redrive::{LetterEnds, Portion, RedrivenPortion};
 pub use settle::{LetterScan, ScannedLetter};
 
 use std::sync::Arc;
@@ -40,4 +47,5 @@ pub struct DeadLetters {
     pub(crate) writer: Arc<Writer>,
     pub(crate) groups: Arc<Groups>,
     pub(crate) queues: Arc<Queues>,
+    pub(crate) origins: by_origin::OriginIndex,
 }

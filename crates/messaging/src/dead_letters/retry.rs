@@ -1,4 +1,4 @@
-//! Lets a job name the copy that a retry or a redrive has made of it (PROTOCOL Q38). From cluster level 9.
+//! Lets a job name the copy that a retry or a redrive has made of it (PROTOCOL Q38).
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ use crate::coordinators::coordinator_request;
 use crate::queues::{find, keep};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, Partition, TopicName};
+use pilgrimage_core::types::{GroupName, Partition, TopicName};
 use pilgrimage_engine::queue::{Position, RetriedAs};
 
 const RETRIES_PER_REQUEST: usize = 1_000;
@@ -43,7 +43,7 @@ impl DeadLetters {
         queue: &GroupName,
         retries: Retries,
     ) -> Result<(), GroupError> {
-        if queue.subscription().is_none() && self.node.allows(Capability::JobHistory) {
+        if queue.subscription().is_none() {
             for some in retries.chunks(RETRIES_PER_REQUEST) {
                 self.coordinators
                     .request(queue, NoteRetries(queue.clone(), some.to_vec()))
@@ -62,13 +62,8 @@ impl DeadLetters {
         original: (Partition, StoredRecord),
         may_write: MayWrite<'_>,
     ) -> Result<Retries, GroupError> {
-        let (redrive, mut retries) = (
-            Redrive::new(self, queue, topic, may_write).await?,
-            Retries::new(),
-        );
-        redrive
-            .send_original(original, generation, &mut retries)
-            .await?;
+        let redrive = Redrive::new(self, queue, topic, may_write).await?;
+        let retries = redrive.send_original(original, generation).await?;
         self.note_retries(queue, retries.clone()).await?;
         Ok(retries)
     }

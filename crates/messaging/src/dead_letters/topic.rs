@@ -4,7 +4,7 @@
 use super::DeadLetters;
 use crate::GroupError;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Code, GroupName, TopicConfigPatch, TopicName};
+use pilgrimage_core::types::{Code, GroupName, TopicName, TopicPatch};
 use pilgrimage_node::node::Topic;
 
 /// The end of the default names of dead-letter topics, of queues and of subscriptions.
@@ -23,7 +23,7 @@ impl DeadLetters {
         let source = node.existing_topic(source).await?;
         let Some(existing) = node.known_topic(to).await? else {
             let settings = self.topic_settings(queue, &source).await;
-            self.topics.put_letter_topic(to, &settings).await?;
+            self.topics.put_queue_topic(to, &settings).await?;
             topics.sqs().note_letter_topic(&source.entry.name, to).await;
             return Ok(true);
         };
@@ -46,21 +46,18 @@ impl DeadLetters {
     }
 
     /// The settings of a new dead-letter topic, whose first letter is from `source`.
-    async fn topic_settings(&self, queue: &GroupName, source: &Topic) -> TopicConfigPatch {
+    async fn topic_settings(&self, queue: &GroupName, source: &Topic) -> TopicPatch {
         let (node, like) = (&self.node, &source.entry.settings);
-        let mut patch = TopicConfigPatch::default();
-        patch.settings.max_record_bytes = Some(like.max_record_bytes);
+        let mut patch = TopicPatch {
+            max_record_bytes: Some(like.max_record_bytes),
+            ..TopicPatch::default()
+        };
         // At least as long as the messages themselves: nobody may look sooner.
         let retentions = like.retention_ms.zip(node.options().defaults.retention_ms);
-        patch.settings.retention_ms = Some(retentions.map(|(source, default)| source.max(default)));
+        patch.retention_ms = Some(retentions.map(|(source, default)| source.max(default)));
 
-        // If the queue's other topics are unknown now, their own letters are checked when they come.
-        let others = self.queues.queue_settings(queue).await.map(|it| it.topics);
-        let others = others.unwrap_or_default();
-        let others = others.iter().filter_map(|name| node.find_topic(name));
-        let mut ids = others.map(|it| it.entry.id).chain([source.entry.id]);
-        if ids.any(|id| self.topics.is_untiered(id)) {
-            patch.tier.tiered = Some(false);
+        if self.queues.has_untiered(queue, &source.entry.name).await {
+            patch.tiered = Some(false);
         }
         patch
     }

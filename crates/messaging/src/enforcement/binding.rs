@@ -6,12 +6,11 @@ use uuid::Uuid;
 
 use super::key_forms::has_one_form;
 use super::{Enforcement, Part};
-use crate::error::released;
 use crate::schemas::key_schemas::{form_entry, key_schema};
 use crate::schemas::{REVISION, Stored, TOPIC_SCHEMA};
 use crate::topics::reminders::{mark_writes, misplaced_at};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Code, Timestamp, TopicId, TopicName};
+use pilgrimage_core::types::{Code, Timestamp, TopicId, TopicName};
 use pilgrimage_metadata::{Catalog, CatalogEntry, View};
 use pilgrimage_node::node::{CatalogError, TopicError};
 use pilgrimage_schema::Registry;
@@ -35,12 +34,6 @@ impl TopicSchemaError {
     /// The code on the wire: `invalid_settings` if a subject is not valid or has no version.
     pub fn code(&self) -> Code {
         self.code
-    }
-}
-
-impl From<released::TopicError> for TopicSchemaError {
-    fn from(error: released::TopicError) -> Self {
-        Self::new(error.code(), error)
     }
 }
 
@@ -119,11 +112,6 @@ impl Enforcement {
         one_key_form: bool,
     ) -> Result<(), TopicSchemaError> {
         let compacts = self.node.existing_topic(topic).await?.cleanup.compacts();
-        let allowed = self
-            .node
-            .require(Capability::TopicOwners, "one_key_form")
-            .await;
-        allowed.map_err(|it| TopicSchemaError::new(Code::Conflict, it.to_string()))?;
         let why = if one_key_form && schema.key.is_none() {
             "needs a key subject"
         } else if compacts && !one_key_form {

@@ -19,7 +19,7 @@ use pilgrimage_core::record::{
     replace_half_surrogates,
 };
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Partition, TopicName, TopicPartition, limits};
+use pilgrimage_core::types::{Partition, TopicName, TopicPartition, limits};
 use pilgrimage_metadata::{Catalog, TopicEntry};
 use pilgrimage_node::node::{Topic, TopicError};
 use pilgrimage_schema::Registry;
@@ -137,10 +137,9 @@ impl<'a> Rule<'a> {
         let key = key.or(self.latest.map(SchemaKey::Id));
         let key = key.ok_or("the subject has no version")?;
         let (id, schema) = self.resolver.resolve(schemas, key)?;
-        let is_extended = || schemas.catalog.allows(Capability::ExtendedSchemas);
         let checked = match framed {
             Some(framed) => check_framed(schema, &framed, (data, header)).map(|()| None),
-            None if encode && matches!(self.part, Part::Value) && is_extended() => {
+            None if encode && matches!(self.part, Part::Value) => {
                 as_json(data, format, |json| wire::encode_value(*id, schema, json)).map(Some)
             }
             None if encode => {

@@ -14,6 +14,7 @@ use super::binding::{binding, subject};
 use super::check::as_json;
 use super::lookup::{Resolver, Schemas};
 use super::{Enforcement, Part, headers_of};
+use crate::read::keys::{Search, partitions_of};
 use crate::schemas::Stored;
 use crate::schemas::key_schemas::{form_entry, form_in};
 use crate::topics::reminders::has_one_key_form;
@@ -302,12 +303,9 @@ impl<'a> TopicKeys<'a> {
             let payload = key.bytes.get(5..).unwrap_or_default();
             for id in &ids {
                 let other = [&[0][..], &id.to_be_bytes(), payload].concat();
-                let last = match self
-                    .enforcement
-                    .reader
-                    .last_of_key(self.topic, &other, None)
-                    .await
-                {
+                let (reader, homes) = (&self.enforcement.reader, partitions_of(self.topic, &other));
+                let last = reader.last_among(self.topic, &homes, &other, Search::default());
+                let last = match last.await {
                     Ok(last) => last,
                     Err(FetchError::Route(error)) => return Err(error.into()),
                     Err(FetchError::Closing) => return Err(TopicError::Closing),

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use uuid::Uuid;
 
 use super::Groups;
 use super::offsets::Place;
@@ -64,7 +63,7 @@ impl Poll {
     pub fn join(topics: &[&str]) -> Result<Self, InvalidName> {
         let topics: Vec<String> = topics.iter().map(ToString::to_string).collect();
         Ok(Self {
-            member: MemberId(Uuid::new_v4().as_u64_pair().0),
+            member: MemberId(rand::random()),
             generation: 0,
             topics: Some(Subscription::try_from(topics)?),
             instance: None,

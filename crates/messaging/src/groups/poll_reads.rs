@@ -11,8 +11,11 @@ use super::Groups;
 use super::offsets::Place;
 use super::poll::{AT_ONCE, Cursor, Poll};
 use super::poll_response::{Polled, Portion, Skipped};
+use crate::read::Amount;
 use crate::{FetchError, Fetched};
-use pilgrimage_core::record::{Batch, count_records, kafka, largest_sparse, without_redriven};
+use pilgrimage_core::record::{
+    Batch, Header, count_records, kafka, largest_sparse, without_redriven,
+};
 use pilgrimage_core::types::{Offset, Partition, TopicName};
 
 impl Groups {
@@ -56,9 +59,10 @@ impl Groups {
         let mut want = small.clamp(READ_BYTES, FIRST_BYTES).min(bytes);
         let mut skipped = 0;
         while want != 0 {
-            let fetching =
-                self.reader
-                    .fetch_records(topic, partition, at.into(), want.min(PIECE_BYTES));
+            let amount = Amount::part(want.min(PIECE_BYTES), poll.limit);
+            let fetching = self
+                .reader
+                .fetch_records(topic, partition, at.into(), amount);
             let mut fetched = match self.reader.while_led(topic, partition, fetching).await {
                 // The next poll meets the error first.
                 Err(_) if !read.is_empty() => break,
@@ -66,6 +70,11 @@ impl Groups {
             };
             // A gap at the end of the log is handed out too, so that the group's lag can reach zero.
             if fetched.next.offset <= at {
+                break;
+            }
+            // A batch may follow pieces of itself. A client that gets both would see their records twice.
+            let overlaps = Header::parse(&fetched.batches).is_ok_and(|it| it.base_offset < at);
+            if overlaps && has != 0 && !poll.unpacks {
                 break;
             }
             let length = fetched.batches.len();

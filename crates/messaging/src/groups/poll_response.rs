@@ -22,7 +22,7 @@ pub struct Portion {
     pub partition: Partition,
     /// Which records are meant: the batches may have more. Offsets that compaction has removed have none.
     pub offsets: Range<Offset>,
-    /// Whole batches, as they stand in the log.
+    /// Batches of the log. In place of one that has many more records than the poll's limit, there may be pieces of it.
     pub batches: Bytes,
 }
 
@@ -136,15 +136,45 @@ impl Portion {
             |cause| report_corrupt(&self.topic, self.partition, self.offsets.start, cause);
         // One turn covers all portions of a response.
         let mut cursor = RecordCursor::in_callers_turn(self.batches.clone());
-        while let Some(batch) = cursor.seek(self.offsets.start).map_err(corrupt)? {
+        while let Some(batch) = cursor.seek(self.offsets.start).map_err(corrupt)?
+            && batch.header.base_offset < self.offsets.end
+        {
             let unpacked = batch.decompress().map_err(corrupt)?;
             for record in unpacked.records().skip_to(self.offsets.start) {
                 let record = record.map_err(corrupt)?;
-                if self.offsets.contains(&record.offset) {
-                    with(&record);
+                if self.offsets.end <= record.offset {
+                    return Ok(());
                 }
+                with(&record);
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pilgrimage_core::record::{BatchBuilder, Codec, HEADER_LEN, Producer, Record};
+    use pilgrimage_core::types::Timestamp;
+
+    #[test]
+    fn a_portion_decompresses_nothing_after_its_offsets() {
+        let mut builder = BatchBuilder::default();
+        (0..5).for_each(|_| builder.push(&Record::text("x".repeat(999)), Timestamp(0)));
+        let batch = builder.build(Codec::Zstd, Producer::default()).unwrap();
+        let mut corrupt = batch.bytes().to_vec();
+        corrupt[HEADER_LEN] ^= 0xff;
+        let portion = Portion {
+            topic: "t".parse().unwrap(),
+            partition: Partition(0),
+            offsets: Offset(1)..Offset(3),
+            batches: [&batch.bytes()[..], &corrupt].concat().into(),
+        };
+        let mut offsets = Vec::new();
+        portion
+            .each(|record| offsets.push(record.offset.0))
+            .unwrap();
+        assert_eq!(offsets, [1, 2]);
     }
 }

@@ -24,8 +24,8 @@ fn find<'a>(context: &'a mut Context<'_>, name: &GroupName) -> Result<&'a mut Gr
 
 /// B3: the members in a restored backup may have read records that are lost, and must not commit their offsets.
 fn remove_restored_members(context: &mut Context<'_>, name: &GroupName) -> Result<(), Denial> {
-    let (restored_at, now) = (context.restored_at, context.now);
-    let changes = group::raise_generation(find(context, name)?, restored_at, now);
+    let (floor, now) = (context.least_generation(), context.now);
+    let changes = group::raise_generation(find(context, name)?, floor, now);
     if !changes.is_empty() {
         context.notify();
         context.write(Subject::Group(name.clone()), Entry::Group(changes));
@@ -70,7 +70,7 @@ fn act_or_make<T>(
     }
     let mut group = Group::default();
     // Otherwise its next request would take it for a group of the backup.
-    group::raise_generation(&mut group, context.restored_at, context.now);
+    group::raise_generation(&mut group, context.least_generation(), context.now);
     let (answer, _) = acts(&mut group, &context.topics, context.now)?;
     context.put(subject, SubjectState::Group(Box::new(group)));
     Ok(answer)

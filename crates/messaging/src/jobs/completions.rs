@@ -5,28 +5,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use futures_util::{StreamExt, stream};
 use serde_json::value::RawValue;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::locate::Located;
+use super::workers::shorten_reason;
 use super::{JobError, Jobs};
-use crate::queues::results::records::{
-    Delivery, ShownKey, result_key, results_topic, transaction_key,
-};
+use crate::GroupError;
+use crate::queues::results::records::{Delivery, ShownKey, error_of, result_key, results_topic};
 use crate::queues::results::{Destination, NewResult, ResultOutcome, StoreResults};
 use crate::queues::{Acquire, Exchanged, JobTerms};
 use crate::write::batching::{Spread, codec_of};
 use crate::write::validate;
-use crate::{FinishedMessages, GroupError, TransactionRequest};
 use pilgrimage_api::v1::JobId;
 use pilgrimage_core::record::{Codec, partition_for_key};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Capability, Code, GroupName, Partition, TopicName};
 use pilgrimage_engine::queue::{Action, Token};
-use pilgrimage_node::node::Topic;
+use pilgrimage_node::node::{Claim, Topic};
 
 /// How long a request waits for results to be copied to their topic.
 pub(super) const COPY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,8 +32,6 @@ pub(super) const COPY_TIMEOUT: Duration = Duration::from_secs(5);
 const LEADER_TIMEOUT: Duration = Duration::from_millis(250);
 /// The size of a coordinator's outbox without a memory limit.
 const OUTBOX_BYTES: usize = 8 * 1024 * 1024;
-/// Below cluster level 9, the transactions that one request runs at once.
-const CONCURRENT_TRANSACTIONS: usize = 32;
 
 /// A job that its worker has finished with a result.
 #[derive(Debug)]
@@ -43,9 +39,28 @@ const CONCURRENT_TRANSACTIONS: usize = 32;
 pub struct Completion {
     pub id: JobId,
     pub token: Token,
-    pub value: Box<RawValue>,
+    /// Its result, or why its worker has none to store.
+    pub value: Result<Box<RawValue>, String>,
     /// False if the worker knows that this delivery has reported no progress, which saves its callers a lookup.
     pub has_progress: bool,
+}
+
+impl Completion {
+    /// The size of its result or reason.
+    pub fn bytes(&self) -> usize {
+        self.value
+            .as_ref()
+            .map_or_else(String::len, |it| it.get().len())
+    }
+}
+
+/// What happens to a result whose partition has no leader, or too few replicas.
+#[derive(Clone, Copy)]
+enum Outage {
+    /// Its worker learns that at once, and so takes no further jobs.
+    Refuses,
+    /// It waits in the outbox, so that it outlasts its worker.
+    Keeps,
 }
 
 /// Whether a result is stored. Several may share one cause.
@@ -71,7 +86,7 @@ impl Jobs {
         queue: &GroupName,
         completions: Vec<Completion>,
     ) -> Result<Vec<Completed>, GroupError> {
-        self.complete_within(queue, completions, LEADER_TIMEOUT)
+        self.complete_within(queue, completions, Outage::Refuses)
             .await
     }
 
@@ -79,11 +94,9 @@ impl Jobs {
         &self,
         queue: &GroupName,
         completions: Vec<Completion>,
-        leader_timeout: Duration,
+        outage: Outage,
     ) -> Result<Vec<Completed>, GroupError> {
-        let checked = self
-            .check_completions(queue, completions, leader_timeout)
-            .await;
+        let checked = self.check_completions(queue, completions, outage).await;
         let outcomes = match checked.request.clone() {
             Some(request) => self.coordinators.request(queue, request).await?,
             None => Vec::new(),
@@ -91,22 +104,21 @@ impl Jobs {
         Ok(self.conclude(checked, outcomes).await)
     }
 
-    /// As [`complete`](Self::complete) for one job, and returns once its result can be read in its topic.
+    /// As [`complete`](Self::complete) for one job, and returns once its result can be read in its topic. During an
+    /// outage of that topic it fails, but the result is kept.
     #[boxed]
     pub async fn store_result(&self, queue: &GroupName, completion: Completion) -> Completed {
         let keys = [result_key(&completion.id)];
         let completed = self
-            .complete_within(queue, vec![completion], Duration::MAX)
+            .complete_within(queue, vec![completion], Outage::Keeps)
             .await;
         completed
             .map_err(shared)?
             .into_iter()
             .collect::<Completed>()?;
-        if self.node.allows(Capability::QueuedResults) {
-            let results = results_topic(queue).map_err(shared)?;
-            self.await_copies((queue, &results), Some(&keys), COPY_TIMEOUT)
-                .await?;
-        }
+        let results = results_topic(queue).map_err(shared)?;
+        self.await_copies((queue, &results), Some(&keys), COPY_TIMEOUT)
+            .await?;
         Ok(())
     }
 
@@ -122,7 +134,7 @@ impl Jobs {
         stop: &CancellationToken,
     ) -> Result<(Vec<Completed>, Exchanged), GroupError> {
         let checked = self
-            .check_completions(queue, completions, LEADER_TIMEOUT)
+            .check_completions(queue, completions, Outage::Refuses)
             .await;
         if checked.outcomes.iter().any(Result::is_err) {
             acquire.wait = Duration::ZERO;
@@ -134,25 +146,22 @@ impl Jobs {
         Ok((self.conclude(checked, outcomes).await, exchanged))
     }
 
-    /// Below cluster level 9 it stores the results too, which leaves nothing for the coordinator.
     async fn check_completions(
         &self,
         queue: &GroupName,
         completions: Vec<Completion>,
-        leader_timeout: Duration,
+        outage: Outage,
     ) -> Checked {
         let (tokens, request) = (Vec::from_iter(completions.iter().map(|it| it.token)), None);
-        let checked = if tokens.is_empty() || !self.node.allows(Capability::QueuedResults) {
-            let stores = completions.into_iter().map(|it| self.transact(queue, it));
-            let stores = stream::iter(Vec::from_iter(stores)).buffered(CONCURRENT_TRANSACTIONS);
-            let outcomes = stores.map(|it| it.map_err(Arc::new)).collect().await;
-            Checked { outcomes, request }
+        let checked = if tokens.is_empty() {
+            Checked {
+                outcomes: Vec::new(),
+                request,
+            }
         } else {
-            (self.check_results(queue, completions, leader_timeout).await).unwrap_or_else(|error| {
-                Checked {
-                    outcomes: vec![Err(error); tokens.len()],
-                    request,
-                }
+            (self.check_results(queue, completions, outage).await).unwrap_or_else(|error| Checked {
+                outcomes: vec![Err(error); tokens.len()],
+                request,
             })
         };
         let is_lost = |it: &Completed| it.as_ref().is_err_and(|it| it.code() == Code::LockLost);
@@ -173,10 +182,13 @@ impl Jobs {
         &self,
         queue: &GroupName,
         completions: Vec<Completion>,
-        leader_timeout: Duration,
+        outage: Outage,
     ) -> Result<Checked, Arc<JobError>> {
         let name = results_topic(queue).map_err(shared)?;
-        self.writer.check_space().map_err(shared)?;
+        self.writer
+            .check_space_anywhere(Claim::Finishing)
+            .map_err(shared)?;
+        self.writer.check_memory().map_err(shared)?;
         let ids = Vec::from_iter(completions.iter().map(|it| &it.id));
         // The read of the job shows that the result gets the key under which callers will look for it.
         let mut memory = self.reader.budget.reserve(0).await;
@@ -186,10 +198,18 @@ impl Jobs {
         let mut results = Vec::with_capacity(completions.len());
         for (completion, located) in completions.into_iter().zip(located) {
             let mut result = located.and_then(|it| new_result(queue, completion, it));
+            if result.as_ref().is_ok_and(|it| it.error.is_some()) {
+                result = self
+                    .require_result_errors()
+                    .await
+                    .map_err(Arc::new)
+                    .and(result);
+            }
             if let (Ok(first), None) = (&result, &topic) {
                 match self.check_first(queue, &name, first).await {
                     Ok(()) => {
-                        topic = Some(self.topics.topic_for_produce(&name).await.map_err(shared)?)
+                        let creating = self.create_results_topic(queue, &first.id.topic, &name);
+                        topic = Some(creating.await.map_err(shared)?);
                     }
                     Err(error) => result = Err(Arc::new(error)),
                 }
@@ -201,15 +221,24 @@ impl Jobs {
         }
         let mut request = None;
         if let Some(topic) = topic {
-            self.refuse_unavailable(&topic, &mut results, leader_timeout)
-                .await;
+            self.refuse_unavailable(&topic, &mut results, outage).await;
             let to = self.destination(queue, &topic).await.map_err(shared)?;
-            let results: Arc<[_]> = results.iter().flatten().cloned().collect();
+            let results: Arc<[NewResult]> = results.iter().flatten().cloned().collect();
+            let sources = results.iter().map(|it| it.id.topic.clone()).collect();
+            let noting = self.dead_letters.note_job_sources(sources, &topic);
+            noting.await.map_err(shared)?;
             let queue = queue.clone();
             request = (!results.is_empty()).then_some(StoreResults { queue, to, results });
         }
         let outcomes = results.into_iter().map(|it| it.map(drop)).collect();
         Ok(Checked { outcomes, request })
+    }
+
+    async fn require_result_errors(&self) -> Result<(), JobError> {
+        let allowed = self
+            .node
+            .require(Capability::ResultErrors, "an error in place of a result");
+        allowed.await.map_err(|it| JobError::Queue(it.into()))
     }
 
     /// Checks a result whose topic does not exist yet, so that a refusal leaves no topic behind.
@@ -235,29 +264,41 @@ impl Jobs {
     async fn place(&self, topic: &Topic, mut result: NewResult) -> Result<NewResult, GroupError> {
         let (name, record) = (&topic.entry.name, (None, result.record()));
         validate::record(topic, 0, &record, self.node.now(), None)?;
+        if !self.may_hold_keys(topic, result.at.topic) {
+            result.key = ShownKey::default();
+        }
         let key = record.1.key.as_deref().unwrap_or_default();
         result.partition = Partition(partition_for_key(key, topic.entry.settings.partitions));
+        // An error has no value that a schema could describe, and must be able to say that one did not fit.
+        if result.error.is_some() {
+            return Ok(result);
+        }
         let checked = self.enforcement.check_records(name, vec![record], false);
         (checked.await?.refusal).map_or(Ok(result), |refusal| Err(refusal.into()))
     }
 
-    /// What the coordinator stores must be appended, so it gets nothing for a partition that takes no writes.
+    /// What the coordinator stores must be appended, so it never gets a result for a full disk.
     async fn refuse_unavailable(
         &self,
         topic: &Arc<Topic>,
         results: &mut [Result<NewResult, Arc<JobError>>],
-        leader_timeout: Duration,
+        outage: Outage,
     ) {
         let partitions = BTreeSet::from_iter(results.iter().flatten().map(|it| it.partition));
         let checks = partitions.into_iter().map(|partition| async move {
-            let error = match timeout(
-                leader_timeout,
-                self.transactions.check_takes(topic, partition),
-            )
-            .await
-            {
-                Ok(checked) => shared(checked.err()?),
-                Err(_) => Arc::new(JobError::NoLeader(topic.name_of(partition))),
+            let claim = Claim::Finishing;
+            let error = match outage {
+                Outage::Refuses => {
+                    let check = self.transactions.check_takes(topic, partition, claim);
+                    match timeout(LEADER_TIMEOUT, check).await {
+                        Ok(checked) => shared(checked.err()?),
+                        Err(_) => Arc::new(JobError::NoLeader(topic.name_of(partition))),
+                    }
+                }
+                Outage::Keeps => {
+                    let check = self.writer.check_space_at_leader(topic, partition, claim);
+                    shared(check.await.err()?)
+                }
             };
             Some((partition, error))
         });
@@ -377,41 +418,8 @@ impl Jobs {
         Ok(stored.map(|it| it.record).is_some_and(|it| {
             Delivery::that_wrote(&it) == Some(Delivery::of(result.token))
                 && it.value.as_deref() == Some(result.value.as_bytes())
+                && error_of(&it) == result.error
         }))
-    }
-
-    /// Stores a result in a transaction of its own, as cluster level 8 does (PROTOCOL Q31).
-    #[boxed]
-    async fn transact(&self, queue: &GroupName, completion: Completion) -> Result<(), JobError> {
-        let Completion {
-            id, token, value, ..
-        } = completion;
-        // The transaction tells a retry from a lost token.
-        let (results, _) = self.check(queue, &id, token).await?;
-        let value = String::from(Box::<str>::from(value)).into();
-        let request = TransactionRequest {
-            key: Some(transaction_key(token)),
-            records: vec![(
-                results,
-                None,
-                Delivery::of(token).record(result_key(&id), value),
-            )],
-            offsets: None,
-            messages: Some(FinishedMessages {
-                queue: queue.clone(),
-                actions: vec![(token, Action::Accept)],
-            }),
-        };
-        match (self
-            .transactions
-            .transact_with(&request, false, None, false))
-        .await
-        {
-            Err(error) if matches!(error.code(), Code::LockLost | Code::IdempotencyKeyReuse) => {
-                Err(JobError::LockLost(id))
-            }
-            stored => Ok(stored.map(drop)?),
-        }
     }
 }
 
@@ -425,12 +433,17 @@ fn new_result(
         Located::Removed(at) => (at, None),
         Located::Nothing => return Err(Arc::new(JobError::NotFound(queue.clone(), completion.id))),
     };
+    let (value, error) = match completion.value {
+        Ok(value) => (value.get().into(), None),
+        Err(reason) => ("null".into(), Some(shorten_reason(&reason))),
+    };
     Ok(NewResult {
         id: completion.id,
         at,
         key: ShownKey::new(key.as_deref()),
         token: completion.token,
-        value: completion.value.get().into(),
+        value,
+        error,
         has_progress: completion.has_progress,
         partition: Partition::default(),
     })

@@ -18,7 +18,7 @@ use crate::{GroupError, ProduceError};
 use pilgrimage_core::record::PartOf;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::threshold;
-use pilgrimage_core::types::{Acks, Capability, GroupName, Partition, TopicName};
+use pilgrimage_core::types::{Acks, GroupName, Partition, TopicName};
 use pilgrimage_node::coordinator::{Context, Coordinator};
 use pilgrimage_node::partition::AppendRequest;
 
@@ -190,9 +190,7 @@ impl Jobs {
         let queue = topic
             .as_str()
             .strip_suffix(pilgrimage_api::v1::RESULTS_SUFFIX);
-        if let Some(Ok(queue)) = queue.map(str::parse)
-            && self.node.allows(Capability::QueuedResults)
-        {
+        if let Some(Ok(queue)) = queue.map(str::parse) {
             let _ = self.await_copies((&queue, topic), None, READ_TIMEOUT).await;
         }
     }

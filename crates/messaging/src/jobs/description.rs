@@ -4,7 +4,7 @@ use super::requests::ReadStack;
 use super::{FollowedJob, JobError, Jobs, state};
 use crate::dead_letters::of_key::{self, Depth, FoundLetter};
 use crate::queues::results::records::{Delivery, ShownKey, progress_key, value_of};
-use pilgrimage_api::v1::{Job, JobFields, JobId, MessageState};
+use pilgrimage_api::v1::{Job, JobId, MessageState};
 use pilgrimage_core::record::{Format, Record, StoredRecord};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Offset, Partition, Timestamp};
@@ -22,7 +22,7 @@ impl Jobs {
     /// A value in the schema registry's wire format is shown as JSON.
     pub(super) async fn add_input(
         &self,
-        job: &mut JobFields,
+        job: &mut Job,
         mut record: Record,
     ) -> Result<(), JobError> {
         if record.format == Format::Binary {
@@ -39,8 +39,8 @@ impl Jobs {
 
 impl FollowedJob {
     /// What it knows without a read.
-    pub(super) fn summary(&self) -> JobFields {
-        let (status, now) = (self.status.as_ref(), self.jobs.node.now());
+    pub(super) fn summary(&self) -> Job {
+        let (status, now) = (self.status(), self.jobs.node.now());
         let mut job = state::describe(self.id.clone(), &self.origin, status, now);
         state::add_history(&mut job, status);
         job.result = self.result.clone();
@@ -51,20 +51,26 @@ impl FollowedJob {
     #[boxed]
     pub async fn describe(&self, sees_errors: bool, with_input: bool) -> Result<Job, JobError> {
         let mut job = self.with_result().await?;
+        if job.state == MessageState::Unknown {
+            let mut letters = self.letters(Depth::All).await?.into_iter();
+            if let Some(pending) = letters.find(|it| !it.is_handled) {
+                state::add_letter(&mut job, pending);
+            }
+        }
         self.add_progress(&mut job).await?;
         match sees_errors {
             true => self.add_failure(&mut job).await?,
-            false => job.last_error = None,
+            false => (job.last_error, job.stack) = (None, None),
         }
         if with_input && let Some(stored) = self.record().await? {
             self.jobs.add_input(&mut job, stored.record).await?;
         }
-        Ok(job.into())
+        Ok(job)
     }
 
-    pub(super) async fn with_result(&self) -> Result<JobFields, JobError> {
+    pub(super) async fn with_result(&self) -> Result<Job, JobError> {
         let mut job = self.summary();
-        let is_orphan = self.status.is_none() && !self.awaits_queue();
+        let is_orphan = self.status().is_none() && !self.awaits_queue();
         let may_be_done = matches!(job.state, MessageState::Done | MessageState::Unknown);
         if job.result.is_none() && (is_orphan || may_be_done) {
             match self.stored_result().await? {
@@ -76,13 +82,13 @@ impl FollowedJob {
                     }
                 }
                 None if is_orphan => return Err(self.not_found()),
-                None => job.result_expired = self.status.as_ref().is_some_and(|it| it.had_result),
+                None => job.result_expired = self.status().is_some_and(|it| it.had_result),
             }
         }
         Ok(job)
     }
 
-    pub(super) async fn add_progress(&self, job: &mut JobFields) -> Result<(), JobError> {
+    pub(super) async fn add_progress(&self, job: &mut Job) -> Result<(), JobError> {
         let has_begun = !matches!(job.state, MessageState::NotReached | MessageState::Delayed);
         if !has_begun || !self.may_have_progress {
             return Ok(());
@@ -91,7 +97,7 @@ impl FollowedJob {
             let (Some(writer), Some(attempt)) = (Delivery::that_wrote(record), job.attempt) else {
                 return job.attempt.is_none();
             };
-            let running = self.status.as_ref().filter(|_| job.state.is_unfinished());
+            let running = self.status().filter(|_| job.state.is_unfinished());
             writer.attempt == attempt && running.is_none_or(|it| writer == Delivery::of(it.token))
         };
         let key = progress_key(&self.id);
@@ -103,25 +109,27 @@ impl FollowedJob {
         Ok(())
     }
 
-    async fn add_failure(&self, job: &mut JobFields) -> Result<(), JobError> {
-        let traced = self.status.as_ref().filter(|it| it.has_stack);
+    async fn add_failure(&self, job: &mut Job) -> Result<(), JobError> {
+        let traced = self.status().filter(|it| it.has_stack);
         if let Some((status, error)) = traced.zip(job.last_error.clone()) {
             let request = ReadStack(self.queue.clone(), status.token, error);
-            job.stack = self.jobs.coordinators.request(&self.queue, request).await?;
+            let stack = self.jobs.coordinators.request(&self.queue, request).await?;
+            job.stack = stack.or(job.stack.take());
         }
         let is_incomplete = job.last_error.is_none() || (traced.is_some() && job.stack.is_none());
         if job.state == MessageState::Dead
             && is_incomplete
-            && let Some(letter) = self.letter(Depth::Recent).await?
+            && let Some(letter) = self.letters(Depth::Recent).await?.pop()
         {
             state::add_letter(job, letter);
         }
         Ok(())
     }
 
-    pub(super) async fn letter(&self, depth: Depth) -> Result<Option<FoundLetter>, JobError> {
+    /// The newest first.
+    pub(super) async fn letters(&self, depth: Depth) -> Result<Vec<FoundLetter>, JobError> {
         let Some(topic) = self.dead_letter() else {
-            return Ok(None);
+            return Ok(Vec::new());
         };
         let (source, origins) = (
             (&self.id.topic, self.origin.key.as_ref()),
@@ -131,7 +139,7 @@ impl FollowedJob {
             .jobs
             .dead_letters
             .letters_of(&self.queue, topic, source, origins, depth);
-        Ok(letters.await?.pop())
+        Ok(letters.await?)
     }
 
     /// None if it is gone, or an open transaction hides it.

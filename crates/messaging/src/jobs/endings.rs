@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::locate::{Located, Origin};
-use super::watchers::{JOBS_PER_REQUEST, News, Watcher};
+use super::watchers::{JOBS_PER_REQUEST, JobUpdate, Watcher};
 use super::{FollowedJob, JobError, Jobs};
 use crate::GroupError;
 use crate::budget::Share;
@@ -22,12 +22,12 @@ const JOB_BYTES: usize = 192;
 /// A job that has ended, or why it cannot be followed.
 pub type Ending = Result<Job, (JobId, Arc<JobError>)>;
 
-/// Says by a queue's dead-letter topic whether the caller may see why jobs have failed.
+/// Says by a queue's dead-notification topic whether the caller may see why jobs have failed.
 pub type SeesErrors<'a> = &'a (dyn Fn(Option<&TopicName>) -> bool + Sync);
 
 /// What the description of a job needs reads for.
 enum Task {
-    News(Position, Box<News>),
+    Update(Position, Box<JobUpdate>),
     /// Its record is gone, so only its result can tell.
     Gone,
     Failed(Arc<JobError>),
@@ -50,13 +50,11 @@ pub struct JobEndings {
 
 impl Jobs {
     /// Begins to listen to a queue, for so many jobs. A result that is stored after this call is not missed.
-    #[boxed]
-    pub async fn endings(
+    pub fn endings(
         self: &Arc<Self>,
         queue: &GroupName,
         count: usize,
     ) -> Result<JobEndings, JobError> {
-        self.require_level("a wait for a job").await?;
         Ok(JobEndings {
             jobs: self.clone(),
             queue: queue.clone(),
@@ -123,31 +121,32 @@ impl JobEndings {
         !self.tasks.is_empty() || !self.unread.is_empty()
     }
 
-    /// Waits for news, and returns its ending if that needs no read. Safe to cancel.
+    /// Waits for an update, and returns its ending if that needs no read. Safe to cancel.
     pub async fn wait(&mut self) -> Option<Ending> {
-        let letter = self.watcher.news.recv().await?;
-        self.on_news(letter.0, letter.1, letter.2)
+        let notification = self.watcher.updates.recv().await?;
+        self.on_update(notification.0, notification.1, notification.2)
     }
 
     /// The next ending that has arrived, and needs no read.
     pub fn next_announced(&mut self) -> Option<Ending> {
-        while let Ok(letter) = self.watcher.news.try_recv() {
-            if let Some(ending) = self.on_news(letter.0, letter.1, letter.2) {
+        while let Ok(notification) = self.watcher.updates.try_recv() {
+            if let Some(ending) = self.on_update(notification.0, notification.1, notification.2) {
                 return Some(ending);
             }
         }
         None
     }
 
-    fn on_news(&mut self, index: u32, at: Position, news: News) -> Option<Ending> {
-        if !matches!(&news, News::Announced(it, _) if it.value.is_some() && !it.has_progress) {
+    fn on_update(&mut self, index: u32, at: Position, update: JobUpdate) -> Option<Ending> {
+        if !matches!(&update, JobUpdate::Announced(it, _) if it.value.is_some() && !it.has_progress)
+        {
             self.tasks
-                .push_back((index, Task::News(at, Box::new(news))));
+                .push_back((index, Task::Update(at, Box::new(update))));
             return None;
         }
         let mut job = self.followed(index, Some(at))?;
-        job.on_news(news);
-        self.finish(index, Ok(job.summary().into()))
+        job.on_update(update);
+        self.finish(index, Ok(job.summary()))
     }
 
     /// None if it was returned already.
@@ -177,9 +176,9 @@ impl JobEndings {
         let mut job = match task {
             Task::Failed(error) => return self.finish(index, Err(error)),
             Task::Gone => self.followed(index, None)?,
-            Task::News(at, news) => {
+            Task::Update(at, update) => {
                 let mut job = self.followed(index, Some(at))?;
-                job.on_news(*news);
+                job.on_update(*update);
                 job
             }
         };
@@ -243,8 +242,8 @@ impl JobEndings {
             }
             let status = reading.as_ref().and_then(|it| it.status.as_ref());
             if status.is_none_or(|it| super::state::is_final(it.status)) {
-                let news = Box::new(News::Polled(reading));
-                self.tasks.push_back((index, Task::News(at, news)));
+                let update = Box::new(JobUpdate::Polled(reading));
+                self.tasks.push_back((index, Task::Update(at, update)));
             }
         }
     }

@@ -19,6 +19,10 @@ pub enum JobError {
         "queue {0} does not consume topic {1}, so the job would never run; name one of the queue's topics"
     )]
     ForeignTopic(GroupName, TopicName),
+    #[error(
+        "there is no queue {0} that consumes topic {1}, and you may not create one; create it first, with `pilgrimage queue set {0} --topic {1}`"
+    )]
+    NoQueueFor(GroupName, TopicName),
     #[error("a result is stored, but {0} does not have it yet; try again shortly")]
     Uncopied(TopicName),
     #[error("{0} has no leader that could store the result; try again shortly")]
@@ -78,6 +82,7 @@ impl JobError {
             | Self::ForeignToken(_)
             | Self::InvalidEventId
             | Self::InvalidPage => Code::InvalidRequest,
+            Self::NoQueueFor(..) => Code::GroupNotFound,
             Self::LockLost(_) => Code::LockLost,
             Self::Busy(_)
             | Self::LetterUncopied(_)

@@ -172,7 +172,7 @@ impl JobEvents {
             true => Some(self.job.describe(self.sees_errors, false).await?),
             false => None,
         };
-        let known = self.job.status.as_ref().map(|it| Delivery::of(it.token));
+        let known = self.job.status().map(|it| Delivery::of(it.token));
         let latest = match &ended {
             // An attempt without progress must still take the place of an earlier one.
             Some(job) => {
@@ -191,7 +191,7 @@ impl JobEvents {
 
     /// Tells once that the started attempt is over, or that it is not after all.
     fn retry_event(&mut self) -> Option<JobEvent> {
-        let (status, started) = (self.job.status.as_ref()?, self.seen.started);
+        let (status, started) = (self.job.status()?, self.seen.started);
         match status.status {
             // The progress of a later attempt is newer than this status.
             _ if started != Some(Delivery::of(status.token)) => None,
@@ -221,15 +221,15 @@ impl JobEvents {
                 None => sleep(POLL_INTERVAL).await,
             }
         };
-        let news = async {
+        let update = async {
             match is_final {
                 true => pending().await,
-                false => self.job.news().await,
+                false => self.job.next_update().await,
             }
         };
         tokio::select! {
             () = progress => {}
-            () = news => {}
+            () = update => {}
         }
     }
 

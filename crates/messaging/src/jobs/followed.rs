@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::completions::COPY_TIMEOUT;
 use super::copier::READ_TIMEOUT;
 use super::locate::{Located, Origin};
-use super::watchers::{News, Reading, Watcher};
+use super::watchers::{JobUpdate, PolledStatus, Watcher};
 use super::{JobError, Jobs, state};
 use crate::GroupError;
 use crate::budget::Share;
@@ -20,8 +20,19 @@ use crate::queues::results::records::{Delivery, on_one_line, result_key, results
 use pilgrimage_api::v1::JobId;
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, TopicName};
+use pilgrimage_core::types::{GroupName, TopicName};
 use pilgrimage_engine::queue::{JobStatus, Outcome, Position, Settings, Status};
+
+/// What a caller knows of a job in its queue.
+enum Standing {
+    /// The queue does not exist yet, and will consume the job once a worker creates it.
+    AwaitsQueue,
+    Known(JobStatus),
+    /// A poll has contradicted this status, and may be the older of the two.
+    InDoubt(JobStatus),
+    /// No queue has the job or will have it. A deleted queue may have left its result behind.
+    Orphaned,
+}
 
 /// A job, and what one caller has learnt of it.
 pub struct FollowedJob {
@@ -32,15 +43,11 @@ pub struct FollowedJob {
     /// None if its record is gone.
     pub(super) at: Option<Position>,
     pub(super) origin: Origin,
-    pub(super) status: Option<JobStatus>,
+    standing: Standing,
     dead_letter: Option<TopicName>,
-    /// Whether its queue does not exist yet, and will consume it once a worker creates that.
-    awaits_queue: bool,
     /// Whether its result may still be in the coordinator's outbox.
     may_be_uncopied: bool,
     pub(super) may_have_progress: bool,
-    /// Whether a poll has contradicted what this caller knows, and may be the older of the two.
-    is_in_doubt: bool,
     /// The result that was announced while the caller waited.
     pub(super) result: Option<Box<RawValue>>,
     wait: Option<(Watcher, Share)>,
@@ -55,7 +62,6 @@ impl Jobs {
         id: JobId,
         waits: bool,
     ) -> Result<FollowedJob, JobError> {
-        self.require_level("a request for a job").await?;
         let (at, origin) = match self.locate(queue, &id).await? {
             Located::Job(at, origin) => (Some(at), origin),
             Located::Removed(_) | Located::Nothing => (None, Origin::default()),
@@ -87,18 +93,21 @@ impl FollowedJob {
         at: Option<Position>,
         origin: Origin,
     ) -> Self {
+        let awaits_queue =
+            at.is_some() && !origin.is_foreign && id.topic.as_str() == queue.as_str();
         Self {
             jobs: jobs.clone(),
-            awaits_queue: at.is_some() && !origin.is_foreign && id.topic.as_str() == queue.as_str(),
-            may_be_uncopied: jobs.node.allows(Capability::QueuedResults),
+            standing: match awaits_queue {
+                true => Standing::AwaitsQueue,
+                false => Standing::Orphaned,
+            },
+            may_be_uncopied: true,
             may_have_progress: true,
-            is_in_doubt: false,
             queue,
             results,
             id,
             at,
             origin,
-            status: None,
             dead_letter: None,
             result: None,
             wait: None,
@@ -112,7 +121,14 @@ impl FollowedJob {
 
     /// Whether no worker has created its queue yet.
     pub fn awaits_queue(&self) -> bool {
-        self.awaits_queue
+        matches!(self.standing, Standing::AwaitsQueue)
+    }
+
+    pub(super) fn status(&self) -> Option<&JobStatus> {
+        match &self.standing {
+            Standing::Known(status) | Standing::InDoubt(status) => Some(status),
+            Standing::AwaitsQueue | Standing::Orphaned => None,
+        }
     }
 
     /// Whether its caller wants to wait, and it has not ended.
@@ -121,7 +137,8 @@ impl FollowedJob {
     }
 
     pub(super) fn is_final(&self) -> bool {
-        (self.status.as_ref()).map_or(!self.awaits_queue, |it| state::is_final(it.status))
+        self.status()
+            .map_or(!self.awaits_queue(), |it| state::is_final(it.status))
     }
 
     pub(super) fn not_found(&self) -> JobError {
@@ -135,12 +152,12 @@ impl FollowedJob {
 
     /// Fails for a job that no queue has or will have, unless a deleted queue has left its result behind.
     pub(super) async fn check_exists(&mut self) -> Result<(), JobError> {
-        if self.status.is_none() {
-            let has_result = self.stored_result().await?.is_some();
-            if !has_result && !self.awaits_queue {
+        if self.status().is_none() {
+            if self.stored_result().await?.is_some() {
+                self.standing = Standing::Orphaned;
+            } else if !self.awaits_queue() {
                 return Err(self.not_found());
             }
-            self.awaits_queue &= !has_result;
         }
         Ok(())
     }
@@ -150,32 +167,38 @@ impl FollowedJob {
         let Some(at) = self.at else { return Ok(()) };
         let mut readings = self.jobs.watchers.read(&self.queue, vec![at]).await?;
         let reading = readings.pop().flatten();
-        let has_lost_queue = reading.is_none() && !self.is_final() && self.status.is_some();
-        self.on_reading(reading);
+        let has_lost_queue = reading.is_none() && !self.is_final() && self.status().is_some();
+        self.on_polled(reading);
         // The next worker creates a deleted queue again, which runs the job unless it has ended meanwhile.
-        if has_lost_queue && self.id.topic.as_str() == self.queue.as_str() {
-            self.awaits_queue = self.stored_result().await?.is_none();
+        if has_lost_queue
+            && self.id.topic.as_str() == self.queue.as_str()
+            && self.stored_result().await?.is_none()
+        {
+            self.standing = Standing::AwaitsQueue;
         }
         Ok(())
     }
 
-    fn on_reading(&mut self, reading: Option<Reading>) {
+    fn on_polled(&mut self, reading: Option<PolledStatus>) {
         let Some(mut reading) = reading else {
-            self.status = None;
-            self.may_be_uncopied = self.jobs.node.allows(Capability::QueuedResults);
+            if !self.awaits_queue() {
+                self.standing = Standing::Orphaned;
+            }
+            self.may_be_uncopied = true;
             return;
         };
         if self.origin.is_foreign {
             reading.exclude();
         }
-        (self.status, self.dead_letter) = (reading.status, reading.dead_letter);
-        (self.awaits_queue, self.may_be_uncopied) = (false, reading.has_uncopied_results);
+        self.standing = reading.status.map_or(Standing::Orphaned, Standing::Known);
+        self.dead_letter = reading.dead_letter;
+        self.may_be_uncopied = reading.has_uncopied_results;
     }
 
-    pub(super) fn on_news(&mut self, news: News) {
-        match news {
-            News::Announced(announced, _) => {
-                self.status = Some(JobStatus {
+    pub(super) fn on_update(&mut self, update: JobUpdate) {
+        match update {
+            JobUpdate::Announced(announced, _) => {
+                self.standing = Standing::Known(JobStatus {
                     status: Status::Ended(Outcome::Accepted),
                     token: announced.token,
                     last_error: None,
@@ -185,28 +208,28 @@ impl FollowedJob {
                     retried_as: None,
                 });
                 self.result = announced.value.as_deref().and_then(on_one_line);
-                (self.awaits_queue, self.may_be_uncopied) = (false, true);
+                self.may_be_uncopied = true;
                 self.may_have_progress = announced.has_progress;
             }
-            News::Polled(reading) => self.on_reading(reading),
-            News::Deleted => (self.at, self.status, self.awaits_queue) = (None, None, false),
+            JobUpdate::Polled(reading) => self.on_polled(reading),
+            JobUpdate::Deleted => (self.at, self.standing) = (None, Standing::Orphaned),
         }
     }
 
     /// Returns once it has learnt something. Safe to cancel.
-    pub(super) async fn news(&mut self) {
+    pub(super) async fn next_update(&mut self) {
         loop {
             let Some((watcher, _)) = &mut self.wait else {
                 return pending().await;
             };
-            let Some(letter) = watcher.news.recv().await else {
+            let Some(notification) = watcher.updates.recv().await else {
                 return pending().await;
             };
             // A poll may be older than what this caller has read.
-            if let News::Polled(reading) = &letter.2 {
+            if let JobUpdate::Polled(reading) = &notification.2 {
                 match (
                     reading.as_ref().and_then(|it| it.status.as_ref()),
-                    &self.status,
+                    self.status(),
                 ) {
                     (Some(it), Some(known))
                         if !state::is_final(it.status) && it.token <= known.token =>
@@ -214,14 +237,14 @@ impl FollowedJob {
                         if it.token < known.token || it.status.phase() == known.status.phase() {
                             continue;
                         }
-                        self.is_in_doubt = true;
+                        self.standing = Standing::InDoubt(known.clone());
                     }
-                    (None, Some(_)) => self.is_in_doubt = true,
+                    (None, Some(known)) => self.standing = Standing::InDoubt(known.clone()),
                     _ => {}
                 }
             }
-            if !self.is_in_doubt {
-                self.on_news(letter.2);
+            if !matches!(self.standing, Standing::InDoubt(_)) {
+                self.on_update(notification.2);
             }
             return;
         }
@@ -229,10 +252,11 @@ impl FollowedJob {
 
     /// Reads the status again if a poll has contradicted it. A failure ends the wait.
     pub(super) async fn update(&mut self) -> Result<(), JobError> {
-        match std::mem::take(&mut self.is_in_doubt) {
-            true => self.refresh().await,
-            false => Ok(()),
-        }
+        let Standing::InDoubt(status) = &self.standing else {
+            return Ok(());
+        };
+        self.standing = Standing::Known(status.clone());
+        self.refresh().await
     }
 
     /// Waits until the job has ended, the time has come, or the node stops. A result can then be read in its topic.
@@ -240,7 +264,7 @@ impl FollowedJob {
     pub async fn wait(&mut self, until: Instant, stop: &CancellationToken) {
         while !self.is_final() {
             tokio::select! {
-                () = self.news() => if self.update().await.is_err() { break },
+                () = self.next_update() => if self.update().await.is_err() { break },
                 () = stop.cancelled() => break,
                 () = sleep_until(until) => {
                     // Without a coordinator, the last known state is still better than an error.
@@ -268,7 +292,8 @@ impl FollowedJob {
         // A job that has run again after a reset also has its earlier result.
         let is_latest = |stored: &StoredRecord| {
             let writer = Delivery::that_wrote(&stored.record).map(|it| it.generation);
-            (self.status.as_ref()).is_none_or(|it| writer == Some(it.token.generation()))
+            self.status()
+                .is_none_or(|it| writer == Some(it.token.generation()))
         };
         if !self.may_be_uncopied || found.as_ref().is_some_and(is_latest) {
             return Ok(found);

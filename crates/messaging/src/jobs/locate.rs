@@ -7,6 +7,7 @@ use futures_util::{StreamExt, stream};
 
 use super::{JobError, Jobs};
 use crate::read::RecordCursor;
+use crate::read::sparse::Wanted;
 use crate::{FetchError, GroupError};
 use pilgrimage_api::v1::JobId;
 use pilgrimage_core::record::{RedrivenCopy, StoredRecord, due};
@@ -18,6 +19,9 @@ const CONCURRENT_READS: usize = 8;
 /// A read takes this much for each offset between its jobs, up to `READ_BYTES`.
 const RECORD_BYTES: u64 = 512;
 const READ_BYTES: u64 = 64 * 1024;
+/// The most jobs of one read. Those with up to `NEAR_OFFSETS` between them are read with the records between.
+const READ_JOBS: usize = 1024;
+const NEAR_OFFSETS: u64 = 32;
 
 /// What a job's record tells.
 #[derive(Debug, Clone, Default)]
@@ -155,15 +159,22 @@ impl Jobs {
         jobs: &[(&JobId, usize)],
         found: &mut Vec<Lookup>,
     ) -> Option<()> {
+        let jobs = &jobs[..jobs.len().min(READ_JOBS)];
         let ((first, _), (last, _)) = (jobs.first()?, jobs.last()?);
         let topic = self.node.find_topic(&first.topic);
         let topic = topic.filter(|_| !first.topic.is_internal())?.entry.id;
-        let (partition, from) = (Partition(first.partition), Offset(first.offset));
+        let partition = Partition(first.partition);
+        let runs = jobs.chunk_by(|(a, _), (b, _)| b.offset - a.offset <= NEAR_OFFSETS);
+        let ranges = runs.map(|run| {
+            let (first, last) = (run.first()?.0.offset, run.last()?.0.offset);
+            Some(Offset(first)..Offset(last.checked_add(1)?))
+        });
+        let wanted = Wanted(ranges.collect::<Option<_>>()?);
         let bytes = (last.offset - first.offset).saturating_mul(RECORD_BYTES);
         let bytes = bytes.clamp(1, READ_BYTES) as usize;
         let fetched = self
             .reader
-            .fetch(&first.topic, partition, from, bytes)
+            .fetch_sparse(&first.topic, partition, &wanted, bytes)
             .await;
         let batches = fetched.ok()?.batches;
         let mut cursor = RecordCursor::open(self.reader.decompression(), batches).await;

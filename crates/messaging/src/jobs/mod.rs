@@ -1,4 +1,4 @@
-//! Jobs: the messages of a queue, with progress, a result and a cancellation (PROTOCOL Q31 to Q35). From cluster level 8.
+//! Jobs: the messages of a queue, with progress, a result and a cancellation (PROTOCOL Q31 to Q35).
 //!
 //! The queue's coordinator knows a job's state, and the topic `QUEUE.results` holds its progress and its result.
 //! `completions` takes results from workers, `copier` moves them to that topic, and `watchers` tells their callers.
@@ -14,8 +14,10 @@ mod list;
 mod locate;
 mod operations;
 pub(crate) mod requests;
+mod results_topic;
 mod retry;
 mod state;
+mod submissions;
 mod waits;
 mod watchers;
 mod workers;
@@ -33,12 +35,10 @@ pub(crate) use watchers::Watchers;
 pub use workers::Failure;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use self::locate::{Located, Origin};
 use crate::GroupError;
 use crate::coordinators::Coordinators;
-use crate::coordinators::error::Denial;
 use crate::dead_letters::DeadLetters;
 use crate::enforcement::Enforcement;
 use crate::queues::{Deliveries, Queues};
@@ -48,12 +48,8 @@ use crate::topics::Topics;
 use crate::transactions::Transactions;
 use crate::write::Writer;
 use pilgrimage_core::record::StoredRecord;
-use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, TopicName};
+use pilgrimage_core::types::TopicName;
 use pilgrimage_node::node::Node;
-
-/// How long a submission waits to learn its queue's topics.
-const SETTINGS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Follows, cancels and finishes jobs.
 pub struct Jobs {
@@ -72,34 +68,9 @@ pub struct Jobs {
 }
 
 impl Jobs {
-    async fn require_level(&self, what: &str) -> Result<(), JobError> {
-        let allowed = self.node.require(Capability::Jobs, what).await;
-        allowed.map_err(|it| JobError::Queue(it.into()))
-    }
-
-    /// Refuses what needs cluster level 9.
-    pub async fn require_history(&self, what: &str) -> Result<(), JobError> {
-        let allowed = self.node.require(Capability::JobHistory, what).await;
-        allowed.map_err(|it| JobError::Queue(it.into()))
-    }
-
     /// The level that this node knows of, which tells a worker what it may send.
     pub fn cluster_level(&self) -> u32 {
         self.node.store().catalog().level()
-    }
-
-    /// Refuses a topic whose records the queue would never run. A queue that does not exist yet may get any topic, and
-    /// jobs are taken while its coordinator is unavailable.
-    #[boxed]
-    pub async fn check_topic(&self, queue: &GroupName, topic: &TopicName) -> Result<(), JobError> {
-        let reading = self.queues.uncommitted_settings(queue);
-        match tokio::time::timeout(SETTINGS_TIMEOUT, reading).await {
-            Ok(Ok(settings)) if !settings.topics.contains(topic) => {
-                Err(JobError::ForeignTopic(queue.clone(), topic.clone()))
-            }
-            Ok(Err(error @ GroupError::Denied(Denial::IsGroup(_)))) => Err(error.into()),
-            Ok(_) | Err(_) => Ok(()),
-        }
     }
 
     /// The last record with this key in a topic of results.

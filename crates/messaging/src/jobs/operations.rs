@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::requests::{CancelJob, ListJobs};
 use super::{FollowedJob, JobError, Jobs, Origin, state};
 use crate::GroupError;
-use pilgrimage_api::v1::{Job, JobId, JobList, JobListFields};
+use pilgrimage_api::v1::{Job, JobId, JobList};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::QUEUE_CANCELLED;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName};
@@ -32,7 +32,6 @@ impl Jobs {
         limit: usize,
         sees_errors: bool,
     ) -> Result<JobList, JobError> {
-        self.require_level("a list of jobs").await?;
         let mut first = None;
         if let Some((name, partition, offset)) = from {
             let topic = self
@@ -80,11 +79,10 @@ impl Jobs {
         let next = begun
             .get(read)
             .map(|(topic, at, _)| format!("{topic}/{}/{}", at.partition, at.offset));
-        Ok(JobListFields {
+        Ok(JobList {
             jobs,
             next_page_token: next,
-        }
-        .into())
+        })
     }
 
     /// None if its record is gone, which has the rest of its id.
@@ -105,7 +103,7 @@ impl Jobs {
                 at.offset.0,
                 stored.timestamp.0,
             );
-            state::describe(id, &Origin::of(&stored), Some(status), self.node.now()).into()
+            state::describe(id, &Origin::of(&stored), Some(status), self.node.now())
         }))
     }
 }

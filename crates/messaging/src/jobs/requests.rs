@@ -1,4 +1,4 @@
-//! The requests about jobs to a queue's coordinator. From cluster level 8.
+//! The requests about jobs to a queue's coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -10,10 +10,10 @@ use crate::queues::results::outbox;
 use crate::queues::results::records::{results_topic, transaction_key};
 use crate::queues::{begin_history, find, keep};
 use crate::transactions::Name;
-use pilgrimage_core::types::{Capability, GroupName, TopicName};
+use pilgrimage_core::types::{GroupName, TopicName};
 use pilgrimage_engine::queue::{
-    Cancellation, FoundJobs, JobStatus, LockLost, Loss, Outcome, Phase, Position, Snooze, Status,
-    Token, TokenCheck,
+    Cancellation, FoundJobs, JobStatus, LockLost, Loss, Outcome, Phase, Position, Rejection,
+    Snooze, Status, Token, TokenCheck,
 };
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -24,10 +24,10 @@ pub(crate) struct JobStatuses {
     /// None for a job whose topic the queue does not consume, unless it has finished the job earlier.
     pub(crate) statuses: Vec<Option<JobStatus>>,
     pub(crate) dead_letter: Option<TopicName>,
-    /// Whether the outbox has results, which may be of this queue. From cluster level 9.
+    /// Whether the outbox has results, which may be of this queue.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_uncopied_results: bool,
-    /// Whether the queue is deleted, so that only finished jobs have a status. From cluster level 9.
+    /// Whether the queue is deleted, so that only finished jobs have a status.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_deleted: bool,
 }
@@ -38,7 +38,6 @@ coordinator_request!(
     JobStatuses,
     |asked, context| {
         let (ReadJobs(name, positions), now, wall) = (asked, context.now, context.wall);
-        let has_history = Capability::JobHistory.level() <= context.level;
         let incomplete = context.unfinished_in(outbox::KEYS.end..u128::MAX);
         let incomplete = BTreeSet::from_iter(incomplete.map(|(key, _)| key));
         let has_uncopied_results = context.unfinished_in(outbox::KEYS).next().is_some();
@@ -57,13 +56,13 @@ coordinator_request!(
         let statuses = positions.into_iter().map(|at| {
             let former = || queue.former_job_status(at, now, wall);
             let mut job = queue.job_status(at, now, wall).or_else(former)?;
-            // Below cluster level 9, a transaction accepts a job before its result can be read.
+            // A transaction from cluster level 8 accepts a job before its result can be read.
             if awaits_result(&job) {
                 job.status = Status::InFlight(job.token.attempt());
             }
-            // Such a queue leaves out only compacted records, and the copies that `Reading::exclude` recognises.
+            // Such a queue leaves out only compacted records, and the copies that `PolledStatus::exclude` recognises.
             let is_left_out = job.status == Status::Ended(Outcome::Excluded);
-            if is_left_out && has_history && !queue.is_latest_per_key() {
+            if is_left_out && !queue.is_latest_per_key() {
                 job.status = Status::Ended(Outcome::Skipped);
             }
             Some(job)
@@ -161,7 +160,7 @@ coordinator_request!(
 pub(crate) struct NoteFailures(
     pub(super) GroupName,
     pub(super) Vec<(Token, String)>,
-    /// Their stack traces. From cluster level 9.
+    /// Their stack traces.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) Vec<(Token, String)>,
 );
@@ -184,7 +183,32 @@ coordinator_request!(
     }
 );
 
-/// Reads the stack trace that belongs to this error of a job. From cluster level 9, as are the next requests.
+/// Rejects the first of these jobs, for a request that has waited so many milliseconds. From cluster level 10.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct RejectJobs(
+    pub(super) GroupName,
+    pub(super) Vec<Rejection>,
+    pub(super) u64,
+);
+
+coordinator_request!(
+    RejectJobs,
+    "/queue/reject-jobs",
+    Vec<Result<(), LockLost>>,
+    |request, context| {
+        let (now, wall) = (context.now, context.wall);
+        let queue = find(context, &request.0)?;
+        queue.note_consumer(now);
+        queue.advance(now, wall);
+        let (results, changes) = queue.reject(&request.1, request.2, now, wall);
+        let notifies = !changes.is_empty();
+        keep(context, request.0, changes, notifies);
+        Ok(results)
+    },
+    confirmed
+);
+
+/// Reads the stack trace that belongs to this error of a job.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadStack(pub(super) GroupName, pub(super) Token, pub(super) String);
 

@@ -13,11 +13,13 @@ impl FollowedJob {
     #[boxed]
     pub async fn retry(&mut self, may_write: MayWrite<'_>) -> Result<JobId, JobError> {
         let jobs = self.jobs.clone();
-        jobs.require_history("a retry of a job").await?;
         if let Some(copy) = self.summary().retried_as {
+            self.settle(&self.letters(Depth::All).await?).await?;
             return Ok(copy);
         }
-        let letter = self.letter_to_redrive().await?;
+        let (letter, others) = self.letters_to_retry().await?;
+        // First, or a concurrent retry could find one of them pending, and send it too.
+        self.settle(&others).await?;
         let retries = match &letter {
             Some(letter) if letter.is_handled => Vec::new(),
             // That settles the letter, so that a later redrive does not send the job once more.
@@ -33,7 +35,7 @@ impl FollowedJob {
                     Partition(self.id.partition),
                     self.record().await?.ok_or_else(gone)?,
                 );
-                let generation = self.status.as_ref().map_or(0, |it| it.token.generation());
+                let generation = self.status().map_or(0, |it| it.token.generation());
                 jobs.dead_letters
                     .send_original(
                         (&self.queue, generation),
@@ -58,23 +60,39 @@ impl FollowedJob {
         })
     }
 
-    /// None for a job that can be retried, but has no letter.
-    async fn letter_to_redrive(&mut self) -> Result<Option<FoundLetter>, JobError> {
-        if let Some(Status::Dying(_)) = self.status.as_ref().map(|it| it.status) {
+    /// Keeps a later redrive from sending the job once more. It has several letters if it has died again after a reset.
+    async fn settle(&self, letters: &[FoundLetter]) -> Result<(), JobError> {
+        let pending = Vec::from_iter(letters.iter().filter(|it| !it.is_handled).map(|it| it.at));
+        if !pending.is_empty() {
+            let letters = &self.jobs.dead_letters;
+            letters.settle_chosen(&self.queue, &pending).await?;
+        }
+        Ok(())
+    }
+
+    /// The letter that a retry sends, unless it sends the job's record, and the job's other letters.
+    async fn letters_to_retry(
+        &mut self,
+    ) -> Result<(Option<FoundLetter>, Vec<FoundLetter>), JobError> {
+        if let Some(Status::Dying(_)) = self.status().map(|it| it.status) {
             self.jobs.dead_letters.await_dead(&self.queue).await?;
             self.refresh().await?;
         }
-        match self.status.as_ref().map(|it| it.status) {
-            Some(Status::Ended(Outcome::Cancelled)) => Ok(None),
-            Some(Status::Ended(Outcome::Dead)) => self.letter(Depth::All).await,
-            Some(Status::Dying(_)) => Err(JobError::LetterUncopied(self.id.clone())),
-            Some(Status::Forgotten) if self.stored_result().await?.is_none() => {
-                let letter = self.letter(Depth::All).await?;
-                letter
-                    .map(Some)
-                    .ok_or_else(|| JobError::EndingForgotten(self.id.clone()))
+        let is_forgotten = match self.status().map(|it| it.status) {
+            Some(Status::Ended(Outcome::Cancelled)) => {
+                return Ok((None, self.letters(Depth::All).await?));
             }
-            _ => Err(JobError::NotRetryable(self.id.clone())),
+            Some(Status::Ended(Outcome::Dead)) => false,
+            Some(Status::Dying(_)) => return Err(JobError::LetterUncopied(self.id.clone())),
+            Some(Status::Forgotten) if self.stored_result().await?.is_none() => true,
+            _ => return Err(JobError::NotRetryable(self.id.clone())),
+        };
+        let mut letters = self.letters(Depth::All).await?;
+        if letters.is_empty() && is_forgotten {
+            return Err(JobError::EndingForgotten(self.id.clone()));
         }
+        let chosen = letters.iter().position(|it| !it.is_handled).unwrap_or(0);
+        let letter = (!letters.is_empty()).then(|| letters.remove(chosen));
+        Ok((letter, letters))
     }
 }

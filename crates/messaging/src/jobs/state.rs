@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::Origin;
 use crate::dead_letters::of_key::FoundLetter;
-use crate::queues::results::records::{Delivery, ShownKey, started_at, value_of};
-use pilgrimage_api::v1::{JobFields, JobId, MessageState};
+use crate::queues::results::records::{Delivery, ShownKey, error_of, started_at, value_of};
+use pilgrimage_api::v1::{Job, JobId, MessageState};
 use pilgrimage_core::record::{Format, Record, StoredRecord};
 use pilgrimage_core::types::Timestamp;
 use pilgrimage_engine::queue::{JobStatus, Outcome, RetriedAs, Status};
@@ -27,7 +27,7 @@ pub(super) fn describe(
     origin: &Origin,
     status: Option<&JobStatus>,
     now: Timestamp,
-) -> JobFields {
+) -> Job {
     let (state, due) = match status.map_or(Status::Undelivered(None), |it| it.status) {
         Status::Undelivered(due) => match due.or(origin.due).filter(|it| now < *it) {
             Some(due) => (MessageState::Delayed, Some(due.0)),
@@ -45,7 +45,7 @@ pub(super) fn describe(
         Status::Forgotten => (MessageState::Unknown, None),
     };
     let key = ShownKey::new(origin.key.as_deref());
-    JobFields {
+    Job {
         id,
         key: key.text,
         key_base64: key.base64,
@@ -54,6 +54,7 @@ pub(super) fn describe(
         due,
         progress: None,
         result: None,
+        result_error: None,
         last_error: status.and_then(|it| it.last_error.clone()),
         stack: None,
         result_expired: false,
@@ -74,14 +75,14 @@ pub(super) fn id_of_copy(id: &JobId, retry: RetriedAs) -> Option<JobId> {
 }
 
 /// Keeps the three times in order, unless a producer has dated the record ahead.
-fn set_times(job: &mut JobFields, started: Option<Timestamp>, ended: Option<Timestamp>) {
+fn set_times(job: &mut Job, started: Option<Timestamp>, ended: Option<Timestamp>) {
     let after =
         |earlier: i64, time: Timestamp| earlier.clamp(time.0, time.0.saturating_add(CLOCK_SKEW_MS));
     job.started_at = started.map(|it| after(job.id.timestamp, it));
     job.ended_at = ended.map(|it| after(job.started_at.unwrap_or(job.id.timestamp), it));
 }
 
-pub(super) fn add_history(job: &mut JobFields, status: Option<&JobStatus>) {
+pub(super) fn add_history(job: &mut Job, status: Option<&JobStatus>) {
     job.submitted_at = Some(job.id.timestamp);
     if let Some(status) = status {
         set_times(job, status.times.started, status.times.ended);
@@ -89,16 +90,22 @@ pub(super) fn add_history(job: &mut JobFields, status: Option<&JobStatus>) {
     }
 }
 
-pub(super) fn add_result(job: &mut JobFields, stored: &StoredRecord) {
+pub(super) fn add_result(job: &mut Job, stored: &StoredRecord) {
     let result = &stored.record;
     (job.state, job.due, job.last_error) = (MessageState::Done, None, None);
     job.attempt = Delivery::that_wrote(result).map(|it| it.attempt);
-    job.result = value_of(result);
+    job.result_error = error_of(result);
+    job.result = value_of(result).filter(|_| job.result_error.is_none());
     set_times(job, started_at(result), Some(stored.timestamp));
 }
 
-/// Adds what the queue has forgotten of a dead job.
-pub(super) fn add_letter(job: &mut JobFields, letter: FoundLetter) {
+/// Adds what the queue has forgotten of a dead job. If that is its death, only a pending letter counts, because a reset
+/// may have run the job again since any other.
+pub(super) fn add_letter(job: &mut Job, letter: FoundLetter) {
+    if job.state == MessageState::Unknown && letter.is_handled {
+        return;
+    }
+    job.state = MessageState::Dead;
     job.ended_at.get_or_insert(letter.written.0);
     job.attempt = job.attempt.or(letter.deliveries);
     let error = letter.lapse.unwrap_or(letter.reason);
@@ -108,7 +115,7 @@ pub(super) fn add_letter(job: &mut JobFields, letter: FoundLetter) {
     job.stack = letter.stack;
 }
 
-pub(super) fn add_input(job: &mut JobFields, record: &Record) {
+pub(super) fn add_input(job: &mut Job, record: &Record) {
     let Some(value) = &record.value else { return };
     match (record.format, str::from_utf8(value)) {
         (Format::Json, Ok(_)) => job.input = value_of(record),

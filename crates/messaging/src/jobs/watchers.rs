@@ -4,7 +4,6 @@
 //! jobs, which notices every other ending and every announcement that was missed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -16,10 +15,9 @@ use super::state::is_final;
 use crate::GroupError;
 use crate::budget::{Budget, Holder, Share};
 use crate::coordinators::Coordinators;
-use crate::queues::results::records::results_topic;
 use crate::read::Reader;
 use pilgrimage_core::tuning::threshold;
-use pilgrimage_core::types::{Capability, Code, GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_core::types::{Code, GroupName, Offset, Partition, TopicId, TopicName};
 use pilgrimage_engine::queue::{JobStatus, Outcome, Phase, Position, Status, Token};
 use pilgrimage_node::coordinator::AnnouncedResult;
 use pilgrimage_node::node::Node;
@@ -33,8 +31,8 @@ pub(super) const JOBS_PER_REQUEST: usize = 1_000;
 const PAUSE_PER_JOB: Duration = Duration::from_micros(10);
 /// A queue's task outlasts its last caller, because the next one would have to connect to the coordinator again.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The news that a watcher has not taken yet. A later poll repeats what does not fit.
-const UNREAD_NEWS: usize = 1024;
+/// The updates that a watcher has not taken yet. A later poll repeats what does not fit.
+const UNREAD_UPDATES: usize = 1024;
 
 /// The results that are kept for submissions in progress, and the largest value among them.
 const EARLY_RESULTS: usize = 512;
@@ -42,14 +40,14 @@ const EARLY_VALUE_BYTES: usize = 256;
 
 /// What a coordinator has said of a job.
 #[derive(Clone)]
-pub(super) struct Reading {
+pub(super) struct PolledStatus {
     /// None if the queue does not consume the job's topic.
     pub(super) status: Option<JobStatus>,
     pub(super) dead_letter: Option<TopicName>,
     pub(super) has_uncopied_results: bool,
 }
 
-impl Reading {
+impl PolledStatus {
     /// Corrects it for another queue's copy, which the coordinator recognises only when it reads the record.
     pub(super) fn exclude(&mut self) {
         if let Some(job) = &mut self.status
@@ -63,23 +61,23 @@ impl Reading {
     }
 }
 
-pub(super) enum News {
+pub(super) enum JobUpdate {
     /// The job is done. With the memory of its result.
     Announced(
         AnnouncedResult,
         #[expect(dead_code, reason = "it is only held")] Share,
     ),
     /// The job has ended, has begun or failed an attempt, or has entered or left its queue. None if there is no such queue.
-    Polled(Option<Reading>),
+    Polled(Option<PolledStatus>),
     /// The job's record was deleted while no queue of that name consumed it.
     Deleted,
 }
 
-/// News of the job with this index among those of a watcher.
-pub(super) type Letter = Box<(u32, Position, News)>;
+/// An update of the job with this index among those of a watcher.
+pub(super) type Notification = Box<(u32, Position, JobUpdate)>;
 
 struct Subscriber {
-    sender: mpsc::Sender<Letter>,
+    sender: mpsc::Sender<Notification>,
     /// For the results that it has not taken yet.
     budget: Budget,
     /// If it follows the attempts of one job, the latest that it knows.
@@ -90,7 +88,7 @@ struct Subscriber {
 type Awaited = (Offset, u32, u32);
 
 /// The callers of one queue.
-struct Line {
+struct QueueWatch {
     /// With whether the queue lacked the job when it was last polled.
     jobs: BTreeMap<(TopicId, Partition), BTreeMap<Awaited, bool>>,
     /// Where the logs of those jobs began a moment ago.
@@ -108,7 +106,7 @@ pub(crate) struct Watchers {
     node: Arc<Node>,
     coordinators: Arc<Coordinators>,
     reader: Arc<Reader>,
-    lines: Mutex<BTreeMap<GroupName, Line>>,
+    queues: Mutex<BTreeMap<GroupName, QueueWatch>>,
 }
 
 /// One caller's subscription to some jobs of a queue.
@@ -116,18 +114,18 @@ pub(super) struct Watcher {
     watchers: Arc<Watchers>,
     queue: GroupName,
     number: u32,
-    pub(super) news: mpsc::Receiver<Letter>,
+    pub(super) updates: mpsc::Receiver<Notification>,
 }
 
 impl Watcher {
     /// Watches jobs, each under its index, until they have ended.
     pub(super) fn add(&self, jobs: impl IntoIterator<Item = (u32, Position)>) {
-        if let Some(line) = self.watchers.lines().get_mut(&self.queue) {
+        if let Some(watch) = self.watchers.queues().get_mut(&self.queue) {
             for (index, at) in jobs {
-                let awaited = line.jobs.entry((at.topic, at.partition)).or_default();
+                let awaited = watch.jobs.entry((at.topic, at.partition)).or_default();
                 awaited.insert((at.offset, self.number, index), false);
             }
-            line.catch_up(self.number);
+            watch.catch_up(self.number);
         }
     }
 }
@@ -135,15 +133,15 @@ impl Watcher {
 impl Drop for Watcher {
     /// The next poll removes its jobs.
     fn drop(&mut self) {
-        if let Some(line) = self.watchers.lines().get_mut(&self.queue) {
-            line.subscribers.remove(&self.number);
-            line.catch_up(self.number);
-            line.needed_at = Instant::now();
+        if let Some(watch) = self.watchers.queues().get_mut(&self.queue) {
+            watch.subscribers.remove(&self.number);
+            watch.catch_up(self.number);
+            watch.needed_at = Instant::now();
         }
     }
 }
 
-impl Line {
+impl QueueWatch {
     /// Calls `tell` for each subscriber of a job. It returns whether that one is done with the job.
     fn visit(
         &mut self,
@@ -195,19 +193,19 @@ impl Line {
                 .try_take(result.value.as_deref().map_or(0, str::len));
             // Without memory, the caller reads the value from its topic.
             result.value.take_if(|_| share.is_err());
-            let (at, news) = (
+            let (at, update) = (
                 result.at,
-                News::Announced(result, share.unwrap_or_default()),
+                JobUpdate::Announced(result, share.unwrap_or_default()),
             );
             subscriber
                 .sender
-                .try_send(Box::new((index, at, news)))
+                .try_send(Box::new((index, at, update)))
                 .is_ok()
         });
         is_awaited
     }
 
-    fn on_polled(&mut self, at: Position, mut reading: Option<Reading>) {
+    fn on_polled(&mut self, at: Position, mut reading: Option<PolledStatus>) {
         let is_deleted = self
             .starts
             .get(&(at.topic, at.partition))
@@ -226,16 +224,16 @@ impl Line {
             status.map(|it| (it.token, it.status.phase())),
         );
         self.visit(at, |subscriber, index, was_missing| {
-            let is_news = has_ended
+            let is_update = has_ended
                 || *was_missing != status.is_none()
                 || subscriber.attempt.is_some_and(|known| known != attempt);
-            let letter = || {
+            let notification = || {
                 Box::new(match is_gone {
-                    true => (index, at, News::Deleted),
-                    false => (index, at, News::Polled(reading.clone())),
+                    true => (index, at, JobUpdate::Deleted),
+                    false => (index, at, JobUpdate::Polled(reading.clone())),
                 })
             };
-            if !is_news || subscriber.sender.try_send(letter()).is_err() {
+            if !is_update || subscriber.sender.try_send(notification()).is_err() {
                 return false;
             }
             *was_missing = status.is_none();
@@ -271,12 +269,12 @@ impl Watchers {
             node: node.clone(),
             coordinators: coordinators.clone(),
             reader: reader.clone(),
-            lines: Mutex::default(),
+            queues: Mutex::default(),
         })
     }
 
-    fn lines(&self) -> MutexGuard<'_, BTreeMap<GroupName, Line>> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
+    fn queues(&self) -> MutexGuard<'_, BTreeMap<GroupName, QueueWatch>> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Subscribes to a queue. A watcher of one job may also follow its attempts.
@@ -286,14 +284,14 @@ impl Watchers {
         budget: Budget,
         follows_attempts: bool,
     ) -> Watcher {
-        let mut lines = self.lines();
-        let line = lines.entry(queue.clone()).or_insert_with(|| {
+        let mut queues = self.queues();
+        let watch = queues.entry(queue.clone()).or_insert_with(|| {
             let (tasks, running) = (self.node.tasks(), self.clone().run(queue.clone()));
             let (stop, holder) = (tasks.stopping(), Holder::default().task("job polls"));
             tasks.spawn_for_request("job-polls", async move {
                 stop.run_until_cancelled(holder.scope(running)).await;
             });
-            Line {
+            QueueWatch {
                 jobs: BTreeMap::new(),
                 starts: BTreeMap::new(),
                 subscribers: BTreeMap::new(),
@@ -303,21 +301,21 @@ impl Watchers {
                 needed_at: Instant::now(),
             }
         });
-        let (sender, news) = mpsc::channel(if follows_attempts { 2 } else { UNREAD_NEWS });
-        let number = line.next_subscriber;
-        line.next_subscriber = number.wrapping_add(1);
+        let (sender, updates) = mpsc::channel(if follows_attempts { 2 } else { UNREAD_UPDATES });
+        let number = watch.next_subscriber;
+        watch.next_subscriber = number.wrapping_add(1);
         let subscriber = Subscriber {
             sender,
             budget,
             attempt: follows_attempts.then_some(None),
         };
-        line.subscribers.insert(number, subscriber);
-        line.expectant.insert(number);
+        watch.subscribers.insert(number, subscriber);
+        watch.expectant.insert(number);
         Watcher {
             watchers: self.clone(),
             queue: queue.clone(),
             number,
-            news,
+            updates,
         }
     }
 
@@ -326,7 +324,7 @@ impl Watchers {
         &self,
         queue: &GroupName,
         jobs: Vec<Position>,
-    ) -> Result<Vec<Option<Reading>>, GroupError> {
+    ) -> Result<Vec<Option<PolledStatus>>, GroupError> {
         let count = jobs.len();
         match self
             .coordinators
@@ -339,7 +337,7 @@ impl Watchers {
                 has_uncopied_results,
                 is_deleted,
             }) => Ok(Vec::from_iter(statuses.into_iter().map(|status| {
-                (status.is_some() || !is_deleted).then(|| Reading {
+                (status.is_some() || !is_deleted).then(|| PolledStatus {
                     status,
                     dead_letter: dead_letter.clone(),
                     has_uncopied_results,
@@ -366,9 +364,9 @@ impl Watchers {
         loop {
             // A start counts only after this pause, in which a worker that had read a job has also locked it.
             sleep(TRIM_INTERVAL).await;
-            let logs = self.lines().get_mut(queue).map(|line| {
-                line.starts = std::mem::take(&mut starts);
-                Vec::from_iter(line.jobs.keys().copied())
+            let logs = self.queues().get_mut(queue).map(|watch| {
+                watch.starts = std::mem::take(&mut starts);
+                Vec::from_iter(watch.jobs.keys().copied())
             });
             for (topic, partition) in logs.unwrap_or_default() {
                 let Some(name) = self
@@ -392,40 +390,19 @@ impl Watchers {
 
     /// Passes announcements on, and asks for a poll when some may be missing. It never returns.
     async fn relay(&self, queue: &GroupName, poll: &Notify) {
-        self.wake_polls_by_topic(queue, poll).await;
         let mut after = None;
         loop {
             let announced = self.coordinators.announcements(queue, after).await;
             after = announced.as_ref().map(|it| it.end);
             match announced.map(|it| it.results) {
                 Some(Some(results)) => {
-                    if let Some(line) = self.lines().get_mut(queue) {
-                        results.into_iter().for_each(|it| line.on_announced(it));
+                    if let Some(watch) = self.queues().get_mut(queue) {
+                        results.into_iter().for_each(|it| watch.on_announced(it));
                     }
                 }
                 Some(None) => poll.notify_one(),
                 None => sleep(POLL_INTERVAL).await,
             }
-        }
-    }
-
-    /// Below cluster level 9 nothing is announced, so each write to the topic of results asks for a poll.
-    async fn wake_polls_by_topic(&self, queue: &GroupName, poll: &Notify) {
-        let Ok(results) = results_topic(queue) else {
-            return pending().await;
-        };
-        while !self.node.allows(Capability::QueuedResults) {
-            let topic = self.node.find_topic(&results);
-            let mut progress = topic.map(|it| self.reader.progress_of(&it));
-            let watching = async {
-                while let Some(progress) = &mut progress
-                    && progress.changed().await.is_ok()
-                {
-                    poll.notify_one();
-                }
-                pending::<()>().await
-            };
-            let _ = timeout(POLL_INTERVAL, watching).await;
         }
     }
 
@@ -441,8 +418,8 @@ impl Watchers {
                 let Ok(readings) = self.read(queue, some.to_vec()).await else {
                     break;
                 };
-                if let Some(line) = self.lines().get_mut(queue) {
-                    (some.iter().zip(readings)).for_each(|(at, it)| line.on_polled(*at, it));
+                if let Some(watch) = self.queues().get_mut(queue) {
+                    (some.iter().zip(readings)).for_each(|(at, it)| watch.on_polled(*at, it));
                 }
             }
             let pause = PAUSE_PER_JOB * jobs.len() as u32;
@@ -455,12 +432,12 @@ impl Watchers {
     }
 
     fn awaited(&self, queue: &GroupName) -> Option<Vec<Position>> {
-        let mut lines = self.lines();
-        let line = lines.get_mut(queue)?;
-        if line.subscribers.is_empty() && IDLE_TIMEOUT <= line.needed_at.elapsed() {
-            lines.remove(queue);
+        let mut queues = self.queues();
+        let watch = queues.get_mut(queue)?;
+        if watch.subscribers.is_empty() && IDLE_TIMEOUT <= watch.needed_at.elapsed() {
+            queues.remove(queue);
             return None;
         }
-        Some(line.awaited())
+        Some(watch.awaited())
     }
 }

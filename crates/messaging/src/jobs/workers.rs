@@ -1,19 +1,27 @@
 //! What workers do with their jobs: report progress, snooze, and say why they have failed.
 
 use std::num::NonZeroU32;
+use std::time::Duration;
 
 use serde_json::value::RawValue;
+use tokio::time::{Instant, sleep};
 
-use super::requests::{CheckToken, ExplainLosses, NoteFailures, SetTimeouts, SnoozeJobs};
+use super::requests::{
+    CheckToken, ExplainLosses, NoteFailures, RejectJobs, SetTimeouts, SnoozeJobs,
+};
 use super::{JobError, Jobs, Located};
 use crate::queues::results::records::{Delivery, progress_key, results_topic};
-use crate::{GroupError, Once, Produce};
+use crate::write::validate;
+use crate::{GroupError, Once};
 use pilgrimage_api::v1::JobId;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Capability, GroupName, TopicName, limits};
 use pilgrimage_engine::queue::{
-    LockLost, Loss, Position, Snooze, Token, TokenCheck, shorten_stack,
+    LockLost, Loss, Position, Rejection, Snooze, Token, TokenCheck, shorten_stack,
 };
+
+/// How soon a rejection whose stack trace has no room is retried.
+const ROOM_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Why a delivery has failed.
 #[expect(missing_docs, reason = "their names describe them")]
@@ -21,6 +29,10 @@ pub struct Failure<'a> {
     pub token: Token,
     pub reason: &'a str,
     pub stack: Option<&'a str>,
+}
+
+pub(super) fn shorten_reason(reason: &str) -> String {
+    reason[..reason.floor_char_boundary(limits::QUEUE_REASON_BYTES)].to_owned()
 }
 
 impl Jobs {
@@ -32,8 +44,6 @@ impl Jobs {
         id: &JobId,
         token: Token,
     ) -> Result<(TopicName, bool), JobError> {
-        self.require_level("the progress or result of a job")
-            .await?;
         let mut memory = self.reader.budget.reserve(0).await;
         let at = match memory.run(self.locate(queue, id)).await? {
             Located::Job(at, _) | Located::Removed(at) => at,
@@ -83,11 +93,20 @@ impl Jobs {
             )
         }));
         if !records.is_empty() {
-            let how = Produce {
-                once,
-                ..Produce::default()
+            let known = self.node.known_topic(&results).await;
+            let topic = match known.map_err(GroupError::from)? {
+                Some(topic) => topic,
+                None => {
+                    let defaults = &self.node.options().defaults;
+                    validate::for_new_topic(&results, defaults, &records, self.node.now())
+                        .map_err(GroupError::Produce)?;
+                    self.create_results_topic(queue, &id.topic, &results)
+                        .await?
+                }
             };
-            let produced = self.writer.produce_once(&results, records, &how).await;
+            let sources = [id.topic.clone()].into();
+            self.dead_letters.note_job_sources(sources, &topic).await?;
+            let produced = self.writer.produce_progress(&results, records, once).await;
             produced.map_err(GroupError::Produce)?;
         }
         Ok(())
@@ -100,7 +119,6 @@ impl Jobs {
         queue: &GroupName,
         snoozes: Vec<Snooze>,
     ) -> Result<(Vec<Result<(), LockLost>>, bool), JobError> {
-        self.require_level("a snooze").await?;
         Ok(self
             .coordinators
             .request(queue, SnoozeJobs(queue.clone(), snoozes))
@@ -118,26 +136,47 @@ impl Jobs {
             .iter()
             .filter_map(|it| Some((it.token, shorten_stack(it.stack?))));
         let stacks = Vec::from_iter(stacks);
-        if !stacks.is_empty() {
-            self.require_history("a stack trace").await?;
-        }
-        // The coordinator may have heard of the level before this node, and have taken snoozes.
-        if !self.node.allows_by_now(Capability::Jobs).await {
-            let most = self.queues.queue_settings(queue).await?.max_deliveries;
-            return Ok(failures
-                .iter()
-                .map(|it| most <= it.token.attempt())
-                .collect());
-        }
-        let cut = |reason: &str| {
-            reason[..reason.floor_char_boundary(limits::QUEUE_REASON_BYTES)].to_owned()
-        };
         let reasons = failures
             .iter()
-            .map(|it| (it.token, cut(it.reason)))
+            .map(|it| (it.token, shorten_reason(it.reason)))
             .collect();
         let request = NoteFailures(queue.clone(), reasons, stacks);
         Ok(self.coordinators.request(queue, request).await?)
+    }
+
+    /// Whether [`reject`](Self::reject) is available.
+    pub fn can_reject(&self) -> bool {
+        self.node.allows(Capability::RejectedStacks)
+    }
+
+    /// Rejects jobs with their stack traces, and returns the result of each. It waits while too many of those are not in
+    /// their dead letters yet.
+    #[boxed]
+    pub async fn reject(
+        &self,
+        queue: &GroupName,
+        failures: &[Failure<'_>],
+    ) -> Result<Vec<Result<(), LockLost>>, JobError> {
+        let (began, mut results) = (Instant::now(), Vec::new());
+        // A request that waits sends only one, so that it costs the coordinator little.
+        let mut most = failures.len();
+        while results.len() < failures.len() {
+            let rest = failures[results.len()..].iter().take(most);
+            let rest = Vec::from_iter(rest.map(|it| Rejection {
+                token: it.token,
+                reason: shorten_reason(it.reason),
+                stack: shorten_stack(it.stack.unwrap_or_default()),
+            }));
+            let (sent, waited_ms) = (rest.len(), began.elapsed().as_millis() as u64);
+            let request = RejectJobs(queue.clone(), rest, waited_ms);
+            let applied = self.coordinators.request(queue, request).await?;
+            most = if applied.len() < sent { 1 } else { usize::MAX };
+            if applied.len() < sent {
+                sleep(ROOM_POLL_INTERVAL).await;
+            }
+            results.extend(applied);
+        }
+        Ok(results)
     }
 
     /// Lets each of these deliveries end so many milliseconds from now.
@@ -147,7 +186,6 @@ impl Jobs {
         queue: &GroupName,
         timeouts: Vec<(Token, NonZeroU32)>,
     ) -> Result<(), JobError> {
-        self.require_history("a timeout").await?;
         let request = SetTimeouts(queue.clone(), timeouts);
         Ok(self.coordinators.request(queue, request).await?)
     }
@@ -155,9 +193,6 @@ impl Jobs {
     /// Why these tokens are lost, as far as that can be learnt.
     #[boxed]
     pub async fn explain_losses(&self, queue: &GroupName, lost: Vec<Token>) -> Vec<(Token, Loss)> {
-        if !self.node.allows(Capability::JobHistory) {
-            return Vec::new();
-        }
         let request = ExplainLosses(queue.clone(), lost);
         self.coordinators
             .request(queue, request)

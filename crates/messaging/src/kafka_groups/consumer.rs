@@ -5,7 +5,6 @@ use crate::gate::Current;
 use crate::objects::Growth;
 use pilgrimage_core::auth::{AuthError, Operation, Resource};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::Capability;
 use pilgrimage_engine::group::consumer::{self, Assigned, Described, Heartbeat};
 use pilgrimage_engine::group::{Group, Subscription, Topics, footprint};
 
@@ -29,7 +28,6 @@ impl KafkaGroups<'_> {
             caller = Some(user.current().map_err(denied)?);
         }
         let charger = self.charger(&name).await?;
-        let may_mix = self.node.allows(Capability::MixedGroups);
         let assigned = self.run(name, Leadership::Assumed, move |context, name| {
             if let Some(caller) = caller
                 && let Err(error) = apply_rights(&caller, find(context, name)?, &mut heartbeat)
@@ -48,9 +46,7 @@ impl KafkaGroups<'_> {
             }
             let topics = context.topics.clone();
             context.classic(name, |group| {
-                if may_mix {
-                    group.upgrade_for(&heartbeat, &topics)?;
-                }
+                group.upgrade_for(&heartbeat, &topics)?;
                 Ok(group.consumer_heartbeat(&heartbeat, &topics)?)
             })
         });

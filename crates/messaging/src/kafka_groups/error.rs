@@ -18,7 +18,7 @@ pub enum KafkaGroupError {
     /// `COORDINATOR_LOAD_IN_PROGRESS` (14).
     #[error("the group's coordinator is replaying its log, or has too many requests; retry")]
     CoordinatorLoading,
-    /// `COORDINATOR_NOT_AVAILABLE` (15). Also while the cluster's upgrade is not finalized.
+    /// `COORDINATOR_NOT_AVAILABLE` (15).
     #[error("{0}")]
     CoordinatorNotAvailable(String),
     /// `NOT_COORDINATOR` (16).

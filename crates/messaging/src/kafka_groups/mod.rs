@@ -12,7 +12,6 @@ pub use pilgrimage_core::types::{kafka_group_id, kafka_group_name};
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use uuid::Uuid;
 
 use crate::GroupError;
 use crate::auth::Authenticated;
@@ -20,7 +19,7 @@ use crate::coordinators::Coordinators;
 use crate::coordinators::error::Denial;
 use crate::objects::{Creator, Growth, Objects, creator};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::{Capability, GroupName, NodeId, Partition, limits};
+use pilgrimage_core::types::{GroupName, NodeId, Partition, limits};
 use pilgrimage_engine::group::classic::{
     self, ClassicGroup, Described, Join, Joined, Leaving, Refusal, Reply, Sender, Summary,
     SyncRequest, Synced, Ticket,
@@ -90,7 +89,6 @@ impl<'a> KafkaGroups<'a> {
     /// The node that coordinates the group, which need not exist. Needs `describe` on the group.
     pub async fn find_coordinator(&self, group: &str) -> Result<NodeId, KafkaGroupError> {
         let name = self.authorize(Operation::Describe, group).await?;
-        self.check_level()?;
         let (topic, partition) = self.coordinators.coordinator_of(&name).await?;
         let node = self.node;
         match node
@@ -106,19 +104,15 @@ impl<'a> KafkaGroups<'a> {
     /// Joins the group, and returns once the rebalance has all its members, which may take as long as their rebalance
     /// timeouts. Dropping the future leaves the member in the group. Needs `read` on the group.
     pub async fn join(&self, group: &str, join: Join) -> Result<Joined, KafkaGroupError> {
-        let fresh = MemberId(Uuid::new_v4().as_u64_pair().1);
+        let fresh = MemberId(rand::random());
         let growth = |context: &mut Context<'_>, name: &GroupName, join: &Join| {
             Growth::of_group(context, name, |group, topics| {
                 footprint::of_join(group, join, topics)
             })
         };
-        let may_mix = self.node.allows(Capability::MixedGroups);
-        let run =
-            move |group: &mut ClassicGroup<'_>, ticket, join: &Join, topics: &Topics| match may_mix
-            {
-                true => group.join_any(ticket, join, fresh, topics),
-                false => group.join(ticket, join, fresh),
-            };
+        let run = move |group: &mut ClassicGroup<'_>, ticket, join: &Join, topics: &Topics| {
+            group.join_any(ticket, join, fresh, topics);
+        };
         match self.wait(group, join, growth, run).await? {
             Reply::Joined(joined) => Ok(joined),
             Reply::Refused(refusal) => Err(refusal.into()),
@@ -246,14 +240,7 @@ impl<'a> KafkaGroups<'a> {
             .is_none_or(|user| user.may(Operation::Describe, resource))
     }
 
-    fn check_level(&self) -> Result<(), KafkaGroupError> {
-        let catalog = self.node.store().catalog();
-        let allowed = catalog.require(Capability::Kafka, "a Kafka group");
-        allowed.map_err(|it| KafkaGroupError::CoordinatorNotAvailable(it.to_string()))
-    }
-
     async fn charger(&self, name: &GroupName) -> Result<Charger, KafkaGroupError> {
-        self.check_level()?;
         Ok(Charger {
             objects: self.coordinators.objects.clone(),
             partition: self.coordinators.coordinator_of(name).await?.1,
@@ -269,7 +256,6 @@ impl<'a> KafkaGroups<'a> {
         leadership: Leadership,
         work: impl FnOnce(&mut Context<'_>, &GroupName) -> Option<T> + Send + 'static,
     ) -> Result<T, KafkaGroupError> {
-        self.check_level()?;
         let (topic, partition) = self.coordinators.coordinator_of(&name).await?;
         // It may also have just become the leader, and have no coordinator yet.
         let absent = || match topic.leading(partition) {

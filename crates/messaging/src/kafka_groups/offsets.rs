@@ -8,7 +8,7 @@ use crate::objects::Growth;
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::TransactionKey;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, Partition, Shape, TopicId, TopicName};
+use pilgrimage_core::types::{GroupName, Partition, Shape, TopicId, TopicName};
 use pilgrimage_engine::group::classic::{Commits, Committed, Refusal, Sender, commits_in};
 use pilgrimage_engine::group::{Group, Topics, footprint};
 
@@ -49,22 +49,15 @@ impl KafkaGroups<'_> {
             });
             results.push((topic_name, partitions.collect()));
         }
-        let has_details = self.node.allows(Capability::CommitDetails);
         let charger = self.charger(&name).await?;
         let committed = self.run(name, Leadership::Confirmed, move |context, name| {
             let bytes = |group: &Group, _: &Topics| footprint::of_commits(group, &commits);
             if let Err(error) = charger.charge(|| Growth::of_group(context, name, bytes)) {
                 return Some(Err(error));
             }
-            let committed = context.classic(name, |group| {
-                if let Some(key) = transaction {
-                    return group.commit_in(key, &sender, commits);
-                }
-                let committed = group.commit(&sender, &commits);
-                if !has_details {
-                    group.store_details_whole();
-                }
-                committed
+            let committed = context.classic(name, |group| match transaction {
+                Some(key) => group.commit_in(key, &sender, commits),
+                None => group.commit(&sender, &commits),
             });
             Some(committed?.map_err(KafkaGroupError::from))
         });

@@ -8,11 +8,7 @@ use futures_util::future::join_all;
 use super::requests::{Abort, ListActive};
 use super::{KafkaTransactionError, KafkaTransactions};
 use crate::coordinators::GroupError;
-use crate::coordinators::released;
-use pilgrimage_api::v1::{
-    KafkaTransaction, KafkaTransactionFields, KafkaTransactionList, KafkaTransactionListFields,
-    KafkaTransactionState,
-};
+use pilgrimage_api::v1::{KafkaTransaction, KafkaTransactionList, KafkaTransactionState};
 use pilgrimage_core::record::Decision;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::transaction::{Phase, TransactionalId, hash_id};
@@ -38,14 +34,7 @@ pub enum AbortTransactionError {
     Committed(String),
     /// Its coordinator did not respond.
     #[error(transparent)]
-    Coordinator(#[from] released::GroupError),
-}
-
-#[doc(hidden)]
-impl From<GroupError> for AbortTransactionError {
-    fn from(error: GroupError) -> Self {
-        Self::Coordinator(error.into())
-    }
+    Coordinator(#[from] GroupError),
 }
 
 impl AbortTransactionError {
@@ -124,11 +113,10 @@ impl KafkaTransactions {
             }
         }
         transactions.sort_by_key(|it| std::cmp::Reverse(it.age_ms));
-        KafkaTransactionListFields {
+        KafkaTransactionList {
             transactions,
             incomplete,
         }
-        .into()
     }
 
     /// Aborts an open transaction, and fences its producer.
@@ -162,7 +150,7 @@ impl KafkaTransactions {
                     all.into_iter().map(|it| it.0).collect(),
                 ))
             });
-        let fields = KafkaTransactionFields {
+        let fields = KafkaTransaction {
             id: state.name,
             state: match state.phase {
                 Phase::Open => KafkaTransactionState::Open,
@@ -177,6 +165,6 @@ impl KafkaTransactions {
             partitions: partitions.collect(),
             groups: participants.groups.iter().map(kafka_group_id).collect(),
         };
-        Some(fields.into())
+        Some(fields)
     }
 }

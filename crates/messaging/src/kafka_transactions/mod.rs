@@ -20,7 +20,7 @@ use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::transaction::{
     ID_BYTES, Init, Participants, ProducerEpoch, Refusal, TransactionalId, hash_id,
 };
-use pilgrimage_core::types::{Capability, NodeId, Partition};
+use pilgrimage_core::types::{NodeId, Partition};
 use pilgrimage_node::coordinator::{Context, Lost};
 use pilgrimage_node::node::{Node, Site, Topic};
 use pilgrimage_node::replica::Replicas;
@@ -35,8 +35,6 @@ const COMPLETION_WAIT: Duration = Duration::from_secs(1);
 pub enum KafkaTransactionError {
     #[error(transparent)]
     Refused(#[from] Refusal),
-    #[error("{}", Capability::KafkaTransactions.refusal("a Kafka transaction"))]
-    Level,
     #[error("this node does not coordinate the transactional id")]
     NotCoordinator,
     #[error("{0}")]
@@ -83,25 +81,19 @@ impl KafkaTransactions {
         })
     }
 
-    fn is_enabled(&self) -> bool {
-        self.node.allows(Capability::KafkaTransactions)
-    }
-
     /// Whether there may be any transactional id.
     fn is_in_use(&self) -> bool {
-        self.is_enabled() && self.coordinators.has_groups()
+        self.coordinators.has_groups()
     }
 
     /// The user for whom the caller's ids count.
     fn owner(&self) -> Option<String> {
-        let user = creator().filter(|_| self.node.allows(Capability::TransactionOwners));
-        user.map(|name| name.to_string())
+        creator().map(|name| name.to_string())
     }
 
     /// The hash of an id that may be used.
     fn checked(&self, name: &str) -> Result<u128, KafkaTransactionError> {
         match name.len() {
-            _ if !self.is_enabled() => Err(KafkaTransactionError::Level),
             1..=ID_BYTES => Ok(hash_id(name)),
             _ => Err(Refusal::InvalidId.into()),
         }
@@ -116,9 +108,6 @@ impl KafkaTransactions {
 
     #[boxed]
     pub async fn find_coordinator(&self, name: &str) -> Result<NodeId, KafkaTransactionError> {
-        if !self.is_enabled() {
-            return Err(KafkaTransactionError::Level);
-        }
         let (topic, partition) = self.locate(hash_id(name)).await?;
         match self
             .node

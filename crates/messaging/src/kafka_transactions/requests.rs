@@ -1,4 +1,4 @@
-//! The requests about Kafka transactions that nodes send to each other's coordinators. From cluster level 4.
+//! The requests about Kafka transactions that nodes send to each other's coordinators.
 
 use std::borrow::Cow;
 

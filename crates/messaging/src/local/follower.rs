@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::{FetchError, LedPartition, LocalTopic, LocalTopics};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, LeaderEpoch, NodeId, Offset, Partition};
+use pilgrimage_core::types::{LeaderEpoch, NodeId, Offset, Partition};
 use pilgrimage_metadata::View;
 use pilgrimage_node::node::RouteError;
 
@@ -72,12 +72,8 @@ impl LedPartition {
         let (view, record) = (node.view(), self.topic.record(self.name().partition));
         let in_sync = record.into_iter().flat_map(|it| it.isr.iter().copied());
         let near = in_sync.filter(|it| *it != node.id() && is_in_rack(&view, *it, rack));
-        near.filter(|_| {
-            node.allows(Capability::FollowerFetches)
-                && offset <= self.log().high_watermark()
-                && self.is_on_disk(offset)
-        })
-        .collect()
+        near.filter(|_| offset <= self.log().high_watermark() && self.is_on_disk(offset))
+            .collect()
     }
 
     /// Whether [`log_start`](Self::log_start) is not too high. A follower may evict records before its metadata says

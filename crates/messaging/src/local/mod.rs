@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use crate::enforcement::Enforcement;
 use crate::read::Reader;
-use crate::topics::Topics;
+use crate::topics::{Topics, tier_to_propose};
 use crate::write::Writer;
 use pilgrimage_core::record::Producer;
 use pilgrimage_core::tasks::boxed;
@@ -43,7 +43,7 @@ pub struct LocalTopics {
 }
 
 impl LocalTopics {
-    /// The catalog entry of a topic with the configs that Kafka clients have set. From cluster level 4.
+    /// The catalog entry of a topic with the configs that Kafka clients have set.
     pub const KAFKA_CONFIGS: &str = "kafka-configs";
 
     pub(crate) fn new(
@@ -112,11 +112,6 @@ impl LocalTopics {
         self.node.store().catalog().tier_of(id)
     }
 
-    /// Whether the cluster level allows it.
-    pub fn allows(&self, capability: Capability) -> bool {
-        self.node.allows(capability)
-    }
-
     /// See [`Catalog::was_founded_with`].
     pub fn was_founded_with(&self, capability: Capability) -> bool {
         self.node.store().catalog().was_founded_with(capability)
@@ -173,14 +168,13 @@ impl LocalTopics {
     }
 
     /// Validates the object storage settings of a new or altered topic that is to have `cleanup`, and changes nothing.
-    #[boxed]
-    pub async fn check_tier(
+    pub fn check_tier(
         &self,
         name: &TopicName,
         tier: &TierPatch,
         cleanup: &CleanupSettings,
     ) -> Result<(), TopicError> {
-        let (node, tier) = (&self.node, self.topics.tier_to_propose(name, tier).await?);
+        let (node, tier) = (&self.node, tier_to_propose(name, tier)?);
         let id = node.find_topic(name).map(|it| it.entry.id);
         let id = id.unwrap_or(TopicId(Uuid::nil()));
         node.store().catalog().tier_after(id, &tier, cleanup)?;
@@ -329,6 +323,36 @@ impl LedPartition {
     /// The leader epoch of this node's replica now.
     pub fn epoch(&self) -> LeaderEpoch {
         self.handle.role().epoch
+    }
+
+    /// The epoch of the record at `offset`, if that is on the disk and a position must not name an earlier one (B5).
+    pub async fn true_epoch_at(
+        &self,
+        record: &PartitionRecord,
+        offset: Offset,
+    ) -> Option<LeaderEpoch> {
+        let (catalog, log) = (self.local.node.store().catalog(), self.log().clone());
+        if offset < log.log_start() || !catalog.needs_true_epochs(record) {
+            return None;
+        }
+        let found = tokio::task::spawn_blocking(move || log.epoch_at(offset).ok()?);
+        Some(found.await.ok().flatten().unwrap_or(record.leader_epoch))
+    }
+
+    /// Where the log continues in a later epoch than a position with `epoch` allows, if that is below `end` (B5).
+    pub async fn end_of_epoch(
+        &self,
+        record: &PartitionRecord,
+        epoch: LeaderEpoch,
+        end: Offset,
+    ) -> Option<Offset> {
+        let bound = self
+            .local
+            .node
+            .store()
+            .catalog()
+            .epoch_bound(record, epoch)?;
+        self.handle.later_epoch_below(bound, end).await
     }
 
     /// This node's log of it, for reading.

@@ -88,7 +88,6 @@ impl LedPartition {
     }
 
     /// The same among the records from `stable`, an earlier last stable offset, to the high watermark. They may be open or aborted.
-    #[doc(hidden)]
     #[boxed]
     pub async fn unstable_offset_for_timestamp(
         &self,

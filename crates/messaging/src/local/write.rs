@@ -11,7 +11,7 @@ use crate::write::{Once, owned, validate};
 use crate::{LedPartition, ProduceError};
 use pilgrimage_core::record::kafka::{Payload, ProducedBatch};
 use pilgrimage_core::record::{Batch, Codec, Producer, Record, TransactionKey};
-use pilgrimage_core::types::{Acks, Capability, Timestamp, limits};
+use pilgrimage_core::types::{Acks, Timestamp, limits};
 use pilgrimage_node::partition::{AppendError, AppendRequest, Appended, Enqueued, Reservation};
 
 /// How long an append waits for a handover to end, or for space in the partition's queue.
@@ -34,10 +34,10 @@ impl OrderedBatch<'_> {
         self.now
     }
 
-    /// Adds a record. With `max_bytes`, which replaces the topic's size limit, it may have any headers.
-    pub fn push(&mut self, record: Record, max_bytes: Option<u32>) -> Result<(), ProduceError> {
+    /// Adds a record. It may have any headers, and `max_bytes` replaces the topic's size limit.
+    pub fn push(&mut self, record: Record, max_bytes: u32) -> Result<(), ProduceError> {
         let (index, addressed) = (self.records, (None, record));
-        let limit = max_bytes.map(validate::RecordLimit::Bytes);
+        let limit = Some(validate::RecordLimit::Bytes(max_bytes));
         validate::record(&self.to.topic.0, index, &addressed, self.now, limit)?;
         self.builder.push(addressed.1, self.now);
         self.records += 1;
@@ -78,15 +78,8 @@ impl OrderedAppend {
 
 impl LedPartition {
     /// Whether a batch may keep the payload that its records came in. A topic that compresses keeps no uncompressed one.
-    #[doc(hidden)]
     pub fn keeps_payload(&self, is_compressed: bool) -> bool {
-        match is_compressed {
-            true => self.local.allows(Capability::KafkaPayloads),
-            false => {
-                self.local.allows(Capability::KafkaRecords)
-                    && codec_of(&self.topic.0) == Codec::None
-            }
-        }
+        is_compressed || codec_of(&self.topic.0) == Codec::None
     }
 
     /// Starts a batch of about `bytes`. `fingerprint` must be the same for a retry, and is called only if `once`

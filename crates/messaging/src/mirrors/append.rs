@@ -9,7 +9,7 @@ use super::{MirrorError, Mirrors};
 use crate::ProduceError;
 use crate::write::batching::codec_of;
 use crate::write::peer::split;
-use pilgrimage_api::v1::{MirrorAppended, MirrorAppendedFields};
+use pilgrimage_api::v1::MirrorAppended;
 use pilgrimage_core::record::Codec;
 use pilgrimage_core::record::kafka::{Conversion, Converted};
 use pilgrimage_core::tasks::{boxed, bulk};
@@ -23,7 +23,7 @@ const USUAL_BATCH_BYTES: usize = 2 * 1024 * 1024;
 
 type Response = Result<Result<(), AppendError>, NotLeader>;
 
-/// Batches of these lengths follow, for a mirror that ends at `from`. From cluster level 9.
+/// Batches of these lengths follow, for a mirror that ends at `from`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AppendMirrored {
     key: PartitionKey,
@@ -67,7 +67,7 @@ impl Mirrors {
         let from = offsets.start;
         let converted = self.convert(&topic, offsets, first, sent).await?;
         let counts = converted.batches.iter().map(|it| it.header.record_count);
-        let appended = MirrorAppendedFields {
+        let appended = MirrorAppended {
             end: converted.end.0,
             records: counts.map(u64::from).sum(),
         };
@@ -88,7 +88,7 @@ impl Mirrors {
             },
         );
         stored.await?.0.map_err(ProduceError::from)?;
-        Ok((appended.into(), converted.decompressed))
+        Ok((appended, converted.decompressed))
     }
 
     async fn convert(

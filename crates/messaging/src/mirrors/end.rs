@@ -8,9 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{MirrorError, Mirrors};
 use crate::groups::offsets::AT_ONCE;
 use crate::{FetchError, From, GroupError};
-use pilgrimage_api::v1::{
-    MirrorPartition, MirrorPartitionFields, MirroredRecord, MirroredRecordFields,
-};
+use pilgrimage_api::v1::{MirrorPartition, MirroredRecord};
 use pilgrimage_core::record::kafka::mirrored_checksum;
 use pilgrimage_core::record::{Batch, split_batches};
 use pilgrimage_core::tasks::{boxed, bulk};
@@ -25,7 +23,6 @@ const GAP_READ_BYTES: usize = 64 * 1024;
 
 type Response = Result<Result<MirrorPartition, FetchError>, NotLeader>;
 
-/// From cluster level 9.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct DescribeCopy(PartitionKey);
 
@@ -82,14 +79,13 @@ impl Mirrors {
         };
         let appended = handle.reader().last_append_time();
         let idle_ms = appended.map(|time| self.node.now().0.saturating_sub(time.0));
-        Ok(Ok(MirrorPartitionFields {
+        Ok(Ok(MirrorPartition {
             start: start.0,
             end: end.0,
             leading_gap,
             last,
             idle_ms: idle_ms.map(|ms| ms.try_into().unwrap_or(0)),
-        }
-        .into()))
+        }))
     }
 
     async fn last_record(
@@ -114,7 +110,7 @@ impl Mirrors {
             let record = found.filter(|it| it.offset == offset)?;
             let checksum = mirrored_checksum(record.timestamp, record.key, record.value);
             let offset = offset.0;
-            Some(MirroredRecordFields { offset, checksum }.into())
+            Some(MirroredRecord { offset, checksum })
         };
         bulk::spawn(find).await.or(Err(ReadError::Closed))
     }

@@ -19,7 +19,7 @@ use pilgrimage_node::node::TopicError;
 /// The most bytes of the ids of the groups that a mirror remembers as moved.
 const GROUP_BYTES: usize = 256 * 1024;
 
-/// Commits offsets for a group without members, unless that would rewind it. From cluster level 9.
+/// Commits offsets for a group without members, unless that would rewind it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct MoveOffsets {
     group: GroupName,

@@ -7,6 +7,8 @@ mod groups;
 pub(crate) use append::AppendMirrored;
 pub(crate) use end::DescribeCopy;
 pub(crate) use groups::MoveOffsets;
+#[cfg(test)]
+pub(crate) use groups::NotMoved;
 
 use std::sync::Arc;
 
@@ -16,12 +18,10 @@ use crate::read::Reader;
 use crate::topics::Topics;
 use crate::write::Writer;
 use crate::{GroupError, ProduceError};
-use pilgrimage_api::v1::{Mirror, MirrorFields, MirrorOrigin, MirrorOriginFields, NewMirror};
+use pilgrimage_api::v1::{Mirror, MirrorOrigin, NewMirror};
 use pilgrimage_core::record::kafka::Unstorable;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{
-    Capability, Code, LevelTooLow, TimestampType, TopicId, TopicName, TopicPatch,
-};
+use pilgrimage_core::types::{Code, TimestampType, TopicId, TopicName, TopicPatch};
 use pilgrimage_metadata::{Catalog, CatalogEdit, MirrorEntry, TopicEntry};
 use pilgrimage_node::node::{CatalogError, Node, RouteError, Topic, TopicError};
 
@@ -47,8 +47,6 @@ pub enum MirrorError {
     #[error(transparent)]
     Unstorable(#[from] Unstorable),
     #[error(transparent)]
-    Level(#[from] LevelTooLow),
-    #[error(transparent)]
     Topic(#[from] TopicError),
     #[error(transparent)]
     Catalog(#[from] CatalogError),
@@ -64,11 +62,9 @@ impl MirrorError {
     /// The code on the wire.
     pub fn code(&self) -> Code {
         match self {
-            Self::Ordinary(_)
-            | Self::OtherOrigin(_)
-            | Self::Moved(_)
-            | Self::Conflict(_)
-            | Self::Level(_) => Code::Conflict,
+            Self::Ordinary(_) | Self::OtherOrigin(_) | Self::Moved(_) | Self::Conflict(_) => {
+                Code::Conflict
+            }
             Self::Invalid(_) => Code::InvalidRequest,
             Self::BeyondEnd(_) => Code::OffsetOutOfRange,
             Self::Unstorable(_) => Code::InvalidRecord,
@@ -91,15 +87,14 @@ pub struct Mirrors {
 }
 
 fn origin_of(entry: &MirrorEntry) -> MirrorOrigin {
-    MirrorOriginFields {
+    MirrorOrigin {
         cluster_id: entry.cluster.clone(),
         topic_id: entry.topic.clone(),
     }
-    .into()
 }
 
 fn describe(topic: &TopicEntry, entry: MirrorEntry) -> Mirror {
-    MirrorFields {
+    Mirror {
         topic: topic.name.to_string(),
         id: topic.id.0.to_string(),
         origin: origin_of(&entry),
@@ -107,7 +102,6 @@ fn describe(topic: &TopicEntry, entry: MirrorEntry) -> Mirror {
         moved_groups: Vec::from_iter(entry.groups),
         moved_at: entry.ends,
     }
-    .into()
 }
 
 impl Mirrors {
@@ -130,7 +124,6 @@ impl Mirrors {
         name: &TopicName,
         wanted: &NewMirror,
     ) -> Result<(bool, Mirror), MirrorError> {
-        self.node.require(Capability::Mirrors, "a mirror").await?;
         let is_new = match self.node.known_topic(name).await? {
             Some(_) => false,
             None => self.create(name, wanted).await?,
@@ -139,7 +132,7 @@ impl Mirrors {
         if !origin_of(&entry).matches(&wanted.origin) {
             return Err(MirrorError::OtherOrigin(name.clone()));
         }
-        let partitions = wanted.settings.settings.partitions;
+        let partitions = wanted.settings.partitions;
         if partitions <= Some(topic.entry.settings.partitions) {
             return Ok((is_new, describe(&topic.entry, entry)));
         }
@@ -163,7 +156,7 @@ impl Mirrors {
             let why = format!("origin and kafka_configs have at most {DESCRIPTION_BYTES} bytes");
             return Err(MirrorError::Invalid(why));
         }
-        let kind = (patch.settings.timestamp_type).replace(TimestampType::Create);
+        let kind = patch.timestamp_type.replace(TimestampType::Create);
         let entry = MirrorEntry {
             cluster: origin.cluster_id.clone(),
             topic: origin.topic_id.clone(),

@@ -1,4 +1,4 @@
-//! SQS's tasks that move the messages of a dead-letter queue to other queues. From cluster level 5.
+//! SQS's tasks that move the messages of a dead-letter queue to other queues.
 //!
 //! A task is a consumer of the dead-letter queue, so it never sees a deleted message. One transaction accepts a batch
 //! and appends its copies, so a crash loses and doubles nothing, however old the stored progress is.

@@ -69,7 +69,12 @@ impl From<GroupError> for Setback {
             return Self::of(error.code(), &error);
         };
         match source {
-            RecordRefusal::Invalid(it) if !matches!(it, InvalidRecord::Due { .. }) => {
+            RecordRefusal::Invalid(it)
+                if !matches!(
+                    it,
+                    InvalidRecord::Due { .. } | InvalidRecord::DelayIsTime { .. }
+                ) =>
+            {
                 Self::of(error.code(), &error)
             }
             _ => Self::Fatal(REFUSED.into()),

@@ -13,7 +13,7 @@ use pilgrimage_account::{Charge, Meter};
 use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
 use pilgrimage_engine::group::{self, Group, Topics, footprint};
-use pilgrimage_engine::queue::{Settings, released};
+use pilgrimage_engine::queue::Settings;
 use pilgrimage_node::coordinator::{Context, Subject, SubjectState};
 
 /// How long a count waits for a coordinator. One that is late is counted when its turn comes.
@@ -177,7 +177,8 @@ impl Objects {
         }
         let counts = led.into_iter().map(|(&partition, (_, coordinator))| {
             let objects = self.clone();
-            let count = coordinator.begin(move |context| objects.count_desk(partition, context));
+            let count =
+                coordinator.begin(move |context| objects.count_subjects(partition, context));
             tokio::time::timeout(COUNT_TIMEOUT, count)
         });
         if !(join_all(counts).await.iter()).all(|count| matches!(count, Ok(Ok(_)))) {
@@ -207,7 +208,7 @@ impl Objects {
         }
     }
 
-    pub(crate) fn count_desk(&self, partition: Partition, context: &mut Context<'_>) {
+    pub(crate) fn count_subjects(&self, partition: Partition, context: &mut Context<'_>) {
         // Only this coordinator's task uses its creators, so the lock is not held for the count.
         let creators = self.books().map(|mut books| {
             std::mem::take(&mut books.coordinators.entry(partition).or_default().creators)
@@ -234,9 +235,9 @@ impl Objects {
                 SubjectState::Queue(queue) => {
                     counted.follow(&queue.settings().topics, cost::QUEUE_PARTITION);
                     queue_cost(queue.settings(), &context.topics)
-                        + released::inner(queue).cancellation_bytes()
-                        + released::inner(queue).replay_bytes()
-                        + released::inner(queue).former_bytes()
+                        + queue.cancellation_bytes()
+                        + queue.replay_bytes()
+                        + queue.former_bytes()
                 }
                 SubjectState::Transaction(_) | SubjectState::Aborted(_) => continue,
             };

@@ -17,7 +17,7 @@ use super::{Books, Creator, NoRoom, Objects, Purpose, creator};
 use pilgrimage_account::objects::{Source, Tally};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::memory::cost;
-use pilgrimage_core::types::{Capability, NodeId, TopicName};
+use pilgrimage_core::types::{NodeId, TopicName};
 use pilgrimage_metadata::{Catalog, CatalogEntry, TopicEntry, View};
 use pilgrimage_node::node::CatalogCheck;
 use pilgrimage_node::node::rpc::ask;
@@ -219,14 +219,9 @@ impl Objects {
     /// The live nodes that have a memory limit, or may have one.
     fn nodes_to_ask(&self) -> Vec<NodeId> {
         let (view, unlimited) = (self.node.view(), self.unlimited.load());
-        let asks_others = self.node.allows(Capability::MemoryAccounts);
         let asked = view.nodes().filter(|node| match node.id == self.node.id() {
             true => self.is_limited(),
-            false => {
-                asks_others
-                    && node.status.is_live()
-                    && unlimited.get(&node.id) != Some(&node.incarnation)
-            }
+            false => node.status.is_live() && unlimited.get(&node.id) != Some(&node.incarnation),
         });
         asked.map(|node| node.id).collect()
     }

@@ -9,14 +9,14 @@ use super::{Acknowledge, Deliveries, find, keep};
 use crate::GroupError;
 use crate::coordinators::coordinator_request;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName};
+use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::{Action, LockLost, Token};
 
 /// How long a rejection or release waits while its queue defers deaths, and how often it is retried.
 const DEFERRAL_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 
-/// Acknowledges, unless the queue defers deaths. From cluster level 5.
+/// Acknowledges, unless the queue defers deaths.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct TryAcknowledge(Acknowledge);
 
@@ -34,7 +34,7 @@ coordinator_request!(
     confirmed
 );
 
-/// Finishes delivered messages as expired. From cluster level 5.
+/// Finishes delivered messages as expired.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Expire(GroupName, Vec<Token>);
 
@@ -45,7 +45,7 @@ coordinator_request!(Expire, "/queue/expire", (), |asked, context| {
     Ok(())
 });
 
-/// Finishes delivered messages as excluded. From cluster level 7.
+/// Finishes delivered messages as excluded.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Exclude(GroupName, Vec<Token>);
 
@@ -63,16 +63,11 @@ pub(super) fn may_kill(actions: &[(Token, Action)]) -> bool {
 }
 
 impl Deliveries {
-    /// Finishes messages that a subscription has acquired and will not send. Below level 7 they count as accepted.
+    /// Finishes messages that a subscription has acquired and will not send.
     #[boxed]
     pub async fn exclude(&self, queue: &GroupName, tokens: Vec<Token>) -> Result<(), GroupError> {
-        // The coordinator may have heard of the level before this node, and would take an acceptance for evidence.
-        if self.node.allows_by_now(Capability::EndReasons).await {
-            let request = Exclude(queue.clone(), tokens);
-            return self.coordinators.request(queue, request).await;
-        }
-        let accepted = tokens.into_iter().map(|it| (it, Action::Accept)).collect();
-        self.acknowledge(queue, accepted).await.map(drop)
+        let request = Exclude(queue.clone(), tokens);
+        self.coordinators.request(queue, request).await
     }
 
     /// Accepts, releases, rejects or renews messages; answers for each in turn.
@@ -99,7 +94,7 @@ impl Deliveries {
         request: Acknowledge,
     ) -> Result<Vec<Result<(), LockLost>>, GroupError> {
         let (queue, began) = (request.queue.clone(), Instant::now());
-        while self.queues.has_exits() && began.elapsed() < DEFERRAL_TIMEOUT {
+        while began.elapsed() < DEFERRAL_TIMEOUT {
             let attempt = TryAcknowledge(request.clone());
             if let Some(results) = self.coordinators.request(&queue, attempt).await? {
                 return Ok(results);
@@ -109,16 +104,10 @@ impl Deliveries {
         self.coordinators.request(&queue, request).await
     }
 
-    /// Finishes delivered messages that have outlived their retention. Below level 5 they count as accepted.
+    /// Finishes delivered messages that have outlived their retention.
     #[boxed]
     pub async fn expire(&self, queue: &GroupName, tokens: Vec<Token>) -> Result<(), GroupError> {
-        if self.queues.has_exits() {
-            return self
-                .coordinators
-                .request(queue, Expire(queue.clone(), tokens))
-                .await;
-        }
-        let accepted = tokens.into_iter().map(|it| (it, Action::Accept)).collect();
-        self.acknowledge(queue, accepted).await.map(drop)
+        let request = Expire(queue.clone(), tokens);
+        self.coordinators.request(queue, request).await
     }
 }

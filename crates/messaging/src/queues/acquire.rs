@@ -15,13 +15,12 @@ use super::{IfEmpty, JobTerms, Queues, Reserve, Take};
 use crate::budget::Share;
 use crate::coordinators::Coordinators;
 use crate::coordinators::error::Denial;
+use crate::read::sparse::Wanted;
 use crate::read::{Reader, RecordCursor, report_corrupt};
 use crate::{FetchError, From, GroupError};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{
-    Capability, GroupName, NodeId, Offset, Partition, TopicId, TopicName,
-};
+use pilgrimage_core::types::{GroupName, NodeId, Offset, Partition, TopicId, TopicName};
 use pilgrimage_engine::queue::{Settings, Token};
 use pilgrimage_node::node::Node;
 
@@ -111,10 +110,8 @@ impl Deliveries {
     }
 
     /// What a reservation tells the coordinator of the workers that wait here.
-    pub(super) fn idle_workers(&self, line: &Line) -> Option<(NodeId, usize)> {
-        self.node
-            .allows(Capability::QueueReports)
-            .then(|| (self.node.id(), line.wanted()))
+    pub(super) fn idle_workers(&self, line: &Line) -> (NodeId, usize) {
+        (self.node.id(), line.wanted())
     }
 
     /// The record at this position, unless it is gone or cannot be read yet.
@@ -125,7 +122,10 @@ impl Deliveries {
         partition: Partition,
         offset: Offset,
     ) -> Result<Option<StoredRecord>, FetchError> {
-        let batches = match self.reader.fetch(topic, partition, offset, 1).await {
+        // No log reaches the last offset, so the one before it fails in the same way.
+        let from = offset.min(Offset(u64::MAX - 1));
+        let wanted = Wanted::range(from..Offset(from.0 + 1));
+        let batches = match self.reader.fetch_sparse(topic, partition, &wanted, 1).await {
             // This node may have heard of it and not opened it yet.
             Err(error @ FetchError::TopicNotFound(_)) => {
                 return match self.node.is_deleted(topic).await {
@@ -216,7 +216,7 @@ impl Deliveries {
                 ends: ends.as_ref().map_or_else(Vec::new, |it| it.offsets.clone()),
                 runs: receiver != Receiver::Consumer,
                 uncounted: receiver == Receiver::MoveTask,
-                idle: self.idle_workers(&line),
+                idle: Some(self.idle_workers(&line)),
                 if_empty: Some(match ends {
                     None => IfEmpty::Retries,
                     Some(_) if is_last => IfEmpty::Returns,
@@ -236,6 +236,12 @@ impl Deliveries {
                         .create_for_worker(queue, settings.clone(), *start);
                     created.await?;
                     continue;
+                }
+                (Err(error @ GroupError::Denied(Denial::NoQueue(_))), None) if acks.is_empty() => {
+                    match self.queues.settle_provisional(queue).await? {
+                        true => continue,
+                        false => return Err(error),
+                    }
                 }
                 (reserved, _) => reserved?,
             };

@@ -13,28 +13,22 @@ use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::due_summaries::{Allowance, DueSummaries};
-use super::look::deliver_at;
+use super::due_summaries::{Allowance, DueSummaries, STRETCH_BYTES, Selection};
 use super::{QueuePartition, find, keep};
 use crate::coordinators::{Coordinators, coordinator_request};
 use crate::groups::offsets::AT_ONCE;
-use crate::read::{Reader, RecordCursor, report_corrupt};
-use pilgrimage_core::record::{BatchError, RedrivenCopy};
+use crate::read::Reader;
 use pilgrimage_core::tuning::threshold;
-use pilgrimage_core::types::{
-    Capability, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
-};
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
 use pilgrimage_engine::queue::{Position, Ranges, Standing};
 use pilgrimage_node::node::Node;
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::partition::PartitionHandle;
 
-/// Bytes that one description reads to find scheduled messages, divided among its partitions. Summaries count the rest.
+/// Bytes in which one description looks for scheduled messages even after `SUMMARY_TIME`, divided among its partitions.
 const SCAN_BYTES: usize = 8 * 1024 * 1024;
 /// Least share of one partition.
 const SCAN_BYTES_MIN: usize = 64 * 1024;
-/// Bytes of one read from the log.
-const READ_BYTES: usize = 1024 * 1024;
 /// Time for all corrections, well within the timeout of a metrics scrape.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The part of it in which missing summaries are made, divided among the partitions.
@@ -68,7 +62,7 @@ coordinator_request!(
     }
 );
 
-/// The offsets of a partition that count as unseen. From cluster level 3.
+/// The offsets of a partition that count as unseen.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindUnseen(GroupName, TopicId, Partition);
 
@@ -82,7 +76,7 @@ coordinator_request!(
     }
 );
 
-/// Counts the records among `offsets` that are not due yet. It reads the first `max_bytes` again.
+/// Counts the records among `offsets` that are not due yet. It covers at least the first `max_bytes`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CountScheduled {
     key: PartitionKey,
@@ -91,7 +85,7 @@ pub(crate) struct CountScheduled {
     /// With it, records that were redriven for others count as compacted.
     #[serde(default)]
     queue: Option<GroupName>,
-    /// With it, only these offsets count. From cluster level 3.
+    /// With it, only these offsets count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     only: Option<Ranges>,
 }
@@ -155,7 +149,7 @@ pub(crate) struct Backlogs {
     node: Arc<Node>,
     coordinators: Arc<Coordinators>,
     reader: Arc<Reader>,
-    due_summaries: DueSummaries,
+    pub(super) due_summaries: DueSummaries,
 }
 
 impl Backlogs {
@@ -236,7 +230,7 @@ impl Backlogs {
             return;
         };
         let (standing, mut only) = (at.standing, None);
-        if has_gaps(&standing) && self.node.allows(Capability::SingleMessages) {
+        if has_gaps(&standing) {
             let request = FindUnseen(queue.clone(), standing.topic, standing.partition);
             only = self
                 .coordinators
@@ -268,7 +262,7 @@ impl Backlogs {
             },
             &[],
             |handle| async move {
-                let mut memory = self.reader.budget.reserve(READ_BYTES).await;
+                let mut memory = self.reader.budget.reserve(STRETCH_BYTES).await;
                 let count = memory.run(self.scheduled(&handle, request.clone())).await;
                 Ok((count, Bytes::new()))
             },
@@ -295,52 +289,24 @@ impl Backlogs {
     async fn scheduled(&self, handle: &PartitionHandle, ask: CountScheduled) -> Counted {
         let (now, partitions) = (self.node.now(), (SCAN_BYTES / ask.max_bytes.max(1)).max(1));
         let allowance = Allowance {
+            bytes: ask.max_bytes.min(SCAN_BYTES),
             partitions,
             deadline: Instant::now() + SUMMARY_TIME / partitions as u32,
         };
-        let mut scan = Scan {
+        let selection = Selection {
             queue: ask.queue,
-            offsets: ask.offsets,
-            only: Arc::new(ask.only.unwrap_or_else(|| vec![0].into())),
-            bytes_left: ask.max_bytes.min(SCAN_BYTES),
-            count: 0,
-            compacted: 0,
+            only: ask.only.unwrap_or_else(|| vec![0].into()),
+            end: ask.offsets.end.0,
+            is_compacted: self.node.view().cleanup_of(ask.key.topic).compacts(),
+            now,
         };
-        while !scan.is_over() {
-            let rest = scan.offsets.start.0..scan.offsets.end.0;
-            let Some(next) = scan.only.within(rest).next() else {
-                break;
-            };
-            scan.offsets.start = Offset(next.start);
-            let bytes = scan.bytes_left.min(READ_BYTES);
-            let Ok(batches) = handle.read(scan.offsets.start, bytes).await else {
-                break;
-            };
-            let before = scan.clone();
-            let cursor = RecordCursor::open(self.reader.decompression(), batches).await;
-            match tokio::task::spawn_blocking(move || before.through(cursor, now)).await {
-                Ok(Ok(after)) if scan.offsets.start < after.offsets.start => scan = after,
-                Ok(Err(cause)) => {
-                    let name = handle.name();
-                    report_corrupt(&name.topic, name.partition, scan.offsets.start, cause);
-                    break;
-                }
-                _ => break,
-            }
-        }
-        if scan.bytes_left == 0 {
-            let rest = (scan.offsets.start.0..scan.offsets.end.0, &*scan.only);
-            let is_compacted = self.node.view().cleanup_of(ask.key.topic).compacts();
-            let counted = self
-                .due_summaries
-                .count(handle, rest, is_compacted, now, allowance);
-            let (delayed, gaps) = counted.await;
-            (scan.count, scan.compacted) = (scan.count + delayed, scan.compacted + gaps);
-        }
-        match scan.compacted {
-            0 => Counted::Scheduled(scan.count),
-            compacted => Counted::WithGaps {
-                scheduled: scan.count,
+        let counted = self
+            .due_summaries
+            .count(handle, ask.offsets.start.0, selection, allowance);
+        match counted.await {
+            (scheduled, 0) => Counted::Scheduled(scheduled),
+            (scheduled, compacted) => Counted::WithGaps {
+                scheduled,
                 compacted,
             },
         }
@@ -352,7 +318,7 @@ impl Backlogs {
         ask: CountScheduled,
     ) -> <CountScheduled as Ask>::Answer {
         let (_, handle) = self.node.led_partition(ask.key)?;
-        let mut memory = self.reader.budget.reserve(READ_BYTES).await;
+        let mut memory = self.reader.budget.reserve(STRETCH_BYTES).await;
         Ok(memory.run(self.scheduled(&handle, ask)).await)
     }
 }
@@ -365,47 +331,4 @@ fn has_gaps(standing: &Standing) -> bool {
 async fn run_until(deadline: Instant, work: Vec<impl Future<Output = ()>>) {
     let all = stream::iter(work).buffer_unordered(AT_ONCE).count();
     let _ = tokio::time::timeout_at(deadline, all).await;
-}
-
-#[derive(Clone)]
-struct Scan {
-    queue: Option<GroupName>,
-    /// What is still to be read.
-    offsets: Range<Offset>,
-    /// The offsets that count.
-    only: Arc<Ranges>,
-    bytes_left: usize,
-    count: u64,
-    compacted: u64,
-}
-
-impl Scan {
-    fn is_over(&self) -> bool {
-        self.offsets.is_empty() || self.bytes_left == 0
-    }
-
-    fn through(mut self, mut cursor: RecordCursor, now: Timestamp) -> Result<Self, BatchError> {
-        while !cursor.is_empty() && !self.is_over() {
-            let batch = cursor.next_batch()?;
-            let end = batch.header.end_offset().min(self.offsets.end);
-            let counted = self.only.within(self.offsets.start.0..end.0);
-            self.compacted += counted.map(|part| part.end - part.start).sum::<u64>();
-            for record in batch.decompress()?.records() {
-                let record = record?;
-                let copy = RedrivenCopy::of(&batch.header, &record);
-                let is_skipped = copy
-                    .zip(self.queue.as_ref())
-                    .is_some_and(|(copy, queue)| copy.replaces.is_none() && !copy.is_for(queue));
-                let counts = self.only.contains(record.offset.0);
-                if counts && self.offsets.contains(&record.offset) && !is_skipped {
-                    self.compacted -= 1;
-                    self.count += u64::from(deliver_at(&record).is_some_and(|at| now < at));
-                }
-            }
-            let bytes = batch.weight();
-            self.bytes_left = self.bytes_left.saturating_sub(bytes);
-            self.offsets.start = batch.header.end_offset();
-        }
-        Ok(self)
-    }
 }

@@ -180,7 +180,7 @@ impl Deliveries {
                 max: party.members.iter().map(|it| it.max).sum(),
                 ends: ends.as_ref().map_or_else(Vec::new, |it| it.offsets.clone()),
                 runs: false,
-                idle: self.idle_workers(line),
+                idle: Some(self.idle_workers(line)),
                 uncounted: false,
                 if_empty: Some(IfEmpty::Retries),
             };

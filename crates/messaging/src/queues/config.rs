@@ -1,28 +1,11 @@
 //! The configuration of a queue, and the rules for changing it. Pure.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 
-use super::FairnessPatch;
+use super::{FairnessPatch, QueueControls};
 use crate::coordinators::error::Denial;
-use pilgrimage_api::v1::QueueConfigPatch;
-use pilgrimage_core::types::TopicName;
-use pilgrimage_engine::queue::{Fairness, Queue, Refusal, Settings};
-
-/// Every setting of a queue.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct QueueConfig {
-    /// Those of the released type, which cannot grow.
-    pub settings: Settings,
-    /// Whether a newer record replaces the undelivered message of its key.
-    pub latest_per_key: bool,
-    /// The turns of keys, and the limits.
-    pub fairness: Fairness,
-    /// The topics whose messages go first.
-    pub urgent: BTreeSet<TopicName>,
-}
+use pilgrimage_api::v1::QueuePatch;
+use pilgrimage_engine::queue::{Fairness, Queue, QueueConfig, Refusal, Settings};
 
 /// What a change needs to know about an existing queue.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -31,18 +14,16 @@ pub struct ConfigState {
     pub config: QueueConfig,
     /// Whether it [has work in progress](Queue::has_work_in_progress).
     pub is_busy: bool,
+    /// Whether it is [provisional](Queue::is_provisional), so that a change creates it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_provisional: bool,
 }
 
 impl ConfigState {
     pub(super) fn of(queue: &Queue) -> Self {
-        let config = QueueConfig {
-            settings: queue.settings().clone(),
-            latest_per_key: queue.is_latest_per_key(),
-            fairness: queue.fairness(),
-            urgent: queue.urgent().clone(),
-        };
         Self {
-            config,
+            config: queue.config(),
+            is_provisional: queue.is_provisional(),
             is_busy: queue.has_work_in_progress(),
         }
     }
@@ -53,10 +34,10 @@ impl ConfigState {
 pub struct QueueChange {
     /// These are replaced as a whole, because the caller is authorised for the result.
     pub settings: Settings,
-    /// From cluster level 4.
+    /// Whether a newer record replaces the message of its key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latest_per_key: Option<bool>,
-    /// From cluster level 7.
+    /// The fairness and the limits.
     #[serde(default, skip_serializing_if = "FairnessPatch::is_empty")]
     pub fairness: FairnessPatch,
 }
@@ -81,8 +62,26 @@ impl From<QueueConfig> for QueueChange {
 }
 
 impl QueueChange {
-    /// The change that a request asks for. `settings` are the result of `patch.settings`.
-    pub fn requested(settings: Settings, patch: &QueueConfigPatch) -> Self {
+    /// The change that gives a new queue this configuration.
+    pub(super) fn creating(config: QueueConfig) -> Self {
+        let all = QueueControls::new(config.fairness, false);
+        let urgent = config.urgent.intersection(&config.settings.topics);
+        let urgent = Vec::from_iter(urgent.map(ToString::to_string));
+        if config.fairness.is_off() {
+            return Self {
+                fairness: FairnessPatch::default(),
+                ..config.into()
+            };
+        }
+        let mut change = Self::from(config);
+        change.fairness.concurrency = Some(all.concurrency);
+        change.fairness.rate = Some(all.rate);
+        change.fairness.urgent = Some(urgent);
+        change
+    }
+
+    /// The change that a request asks for. `settings` are the result of its other fields.
+    pub fn requested(settings: Settings, patch: &QueuePatch) -> Self {
         let fairness = FairnessPatch {
             concurrency: patch.concurrency,
             rate: patch.rate.clone(),
@@ -160,7 +159,11 @@ mod tests {
                 .apply(&ConfigState::default())
                 .unwrap();
             let after = change
-                .apply(&ConfigState { config, is_busy })
+                .apply(&ConfigState {
+                    config,
+                    is_busy,
+                    is_provisional: false,
+                })
                 .map_err(GroupError::Denied);
             let after = after
                 .as_ref()

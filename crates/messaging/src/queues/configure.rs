@@ -8,9 +8,9 @@ use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
 use crate::{From, GroupError};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicName, limits};
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName};
 use pilgrimage_engine::group::Topics;
-use pilgrimage_engine::queue::{Fairness, Position, Queue, Refusal, Settings, released};
+use pilgrimage_engine::queue::{Position, Queue, Refusal, Settings};
 use pilgrimage_node::coordinator::{Context, Subject, SubjectState};
 
 /// How many partitions are asked for their start at a time.
@@ -26,7 +26,9 @@ pub(crate) struct Configure {
     pub(super) starts: Vec<Position>,
     /// Whether it only serves a worker: an existing queue stays as it is, and a deleted one does not start over.
     pub(super) only_make: bool,
-    /// Older versions ignore it.
+    /// Whether it serves a submission instead. From cluster level 10.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_provisional: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) expected: Option<Expected>,
 }
@@ -51,11 +53,24 @@ impl Configure {
             change,
             starts: Vec::new(),
             only_make: false,
+            is_provisional: false,
             expected: None,
         }
     }
 
-    fn create(self, context: &mut Context<'_>) -> Result<(), Denial> {
+    /// Creates the queue, perhaps in the place of a provisional one.
+    fn create(mut self, context: &mut Context<'_>) -> Result<(), Denial> {
+        let wall = context.wall;
+        let remains = match find(context, &self.queue) {
+            _ if !self.only_make => None,
+            Ok(provisional) => {
+                // A job may have added one since the request was made.
+                let topics = provisional.settings().topics.iter().cloned();
+                self.change.settings.topics.extend(topics);
+                provisional.configured_remains(&self.queue, wall)
+            }
+            Err(_) => context.deleted_queue(&self.queue).map(Queue::stored),
+        };
         let QueueConfig {
             settings,
             latest_per_key,
@@ -66,11 +81,8 @@ impl Configure {
         let (generation, topics) = (context.wall.0.unsigned_abs(), context.topics.clone());
         let mut queue = Queue::new(generation, settings, &Topics::new(), &[])?
             .with_latest_per_key(latest_per_key)
-            .with_outcomes(context.level);
-        if let Some(remains) = context
-            .deleted_queue(&self.queue)
-            .filter(|_| self.only_make)
-        {
+            .with_outcomes();
+        if let Some(remains) = &remains {
             self.check_inheritance(remains, &topics)?;
             queue.inherit(remains);
         }
@@ -78,9 +90,12 @@ impl Configure {
         queue.set_fairness(fairness);
         queue.set_urgent(urgent, &topics);
         queue.resume(context.now, context.wall);
+        if self.is_provisional {
+            queue.mark_provisional();
+        }
         context.put(
             Subject::Group(self.queue),
-            SubjectState::Queue(released::wrap(queue)),
+            SubjectState::Queue(Box::new(queue)),
         );
         Ok(())
     }
@@ -144,7 +159,8 @@ coordinator_request!(
         {
             return Ok(None);
         }
-        let is_new = context.get(&Subject::Group(asked.queue.clone())).is_none();
+        let is_new = context.get(&Subject::Group(asked.queue.clone())).is_none()
+            || find(context, &asked.queue).is_ok_and(|it| it.is_provisional());
         match is_new {
             true => asked.create(context)?,
             false => asked.update(context)?,
@@ -153,7 +169,7 @@ coordinator_request!(
     }
 );
 
-/// Changes the first settings to the second, and returns whether the queue had the first. From cluster level 4.
+/// Changes the first settings to the second, and returns whether the queue had the first.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct SwapSettings(GroupName, Settings, Settings);
 
@@ -198,21 +214,6 @@ impl Queues {
         self.put(request, start).await
     }
 
-    /// Creates a missing queue as its first worker does. What a deleted queue of that name has finished stays finished.
-    #[boxed]
-    pub async fn create_for_worker(
-        &self,
-        queue: &GroupName,
-        settings: Settings,
-        start: From,
-    ) -> Result<(), GroupError> {
-        let request = Configure {
-            only_make: true,
-            ..Configure::new(queue, settings.into())
-        };
-        self.configure(request, start).await.map(drop)
-    }
-
     /// Refuses what [`put_queue`](Self::put_queue) would refuse now, apart from missing topics and uncopied letters.
     #[boxed]
     pub async fn check_put(
@@ -223,57 +224,24 @@ impl Queues {
     ) -> Result<(), GroupError> {
         self.check_request(&Configure::new(queue, change.clone()), start)
             .await?;
-        let state = self.config_state(queue).await?.unwrap_or_default();
+        let state = self.config_state(queue).await?;
+        let state = state.filter(|it| !it.is_provisional).unwrap_or_default();
         change.apply(&state).map(drop).map_err(GroupError::Denied)
     }
 
-    /// Refuses what no queue could take, and what the cluster's level or the topics forbid.
+    /// Refuses what no queue could take, and what the topics forbid.
     async fn check_request(&self, request: &Configure, start: From) -> Result<(), GroupError> {
         let (queue, change) = (&request.queue, &request.change);
-        let config = change
+        change
             .apply(&ConfigState::default())
             .map_err(GroupError::Denied)?;
         Settings::check_name(queue)
             .map_err(|invalid| GroupError::Denied(Refusal::Settings(invalid).into()))?;
-        self.check_level(&config).await?;
         if !request.only_make {
             self.check_topic_change(queue, &change.settings.topics, start)
                 .await?;
             self.check_reminder_settings(queue, &change.settings, start, change.latest_per_key)
                 .await?;
-        }
-        Ok(())
-    }
-
-    async fn check_level(&self, config: &QueueConfig) -> Result<(), GroupError> {
-        let Fairness {
-            concurrency,
-            rate,
-            has_urgent,
-            ..
-        } = config.fairness;
-        if concurrency.is_some() || rate.is_some() || has_urgent {
-            self.node
-                .require(Capability::Jobs, fair::JOB_SETTINGS)
-                .await?;
-        }
-        if !config.fairness.is_off() {
-            self.node
-                .require(Capability::FairQueues, fair::SETTINGS)
-                .await?;
-        }
-        if config.latest_per_key {
-            let allowed = self
-                .node
-                .require(Capability::LatestPerKey, "latest_per_key")
-                .await;
-            allowed.map_err(|it| GroupError::Denied(Denial::LatestPerKey(it.why())))?;
-        }
-        if config.settings.max_deliveries == limits::QUEUE_DELIVERIES_UNLIMITED
-            && !self.topics.sqs().is_available().await
-        {
-            let why = "can be unlimited only from cluster level 4";
-            return Err(GroupError::Denied(super::refuse("max_deliveries", why)));
         }
         Ok(())
     }
@@ -293,7 +261,7 @@ impl Queues {
         Ok(is_new)
     }
 
-    /// Changes the settings unless they are no longer `expected`, and returns whether it did. From cluster level 4.
+    /// Changes the settings unless they are no longer `expected`, and returns whether it did.
     pub async fn swap_settings(
         &self,
         queue: &GroupName,
@@ -305,7 +273,7 @@ impl Queues {
     }
 
     /// Checks the request, creates the missing topics, and sends it to the coordinator. New topics begin at `start`.
-    async fn configure(
+    pub(super) async fn configure(
         &self,
         mut request: Configure,
         start: From,

@@ -9,12 +9,12 @@ use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
 use crate::{From, GroupError};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Code, GroupName, InvalidSettings, TopicName};
+use pilgrimage_core::types::{Code, GroupName, InvalidSettings, TopicName};
 use pilgrimage_engine::group::Offsets;
 use pilgrimage_engine::queue::Position;
 
 /// Tells a coordinator's queues that logs were truncated to these ends, and returns those that have forgotten
-/// something of a removed topic. From cluster level 6.
+/// something of a removed topic.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CutDetached(Offsets);
 
@@ -28,7 +28,7 @@ coordinator_request!(
     }
 );
 
-/// Returns where the queue has forgotten cancellations in removed topics. From cluster level 6.
+/// Returns where the queue has forgotten cancellations in removed topics.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindForgotten(GroupName);
 
@@ -42,15 +42,11 @@ coordinator_request!(
 impl Queues {
     /// After logs were truncated to `ends`, new records take the offsets of lost ones, and must not count as finished.
     pub(crate) async fn cut_detached(&self, ends: &Offsets) -> Result<(), GroupError> {
-        if !self.node.allows(Capability::DetachedTopics) {
-            return Ok(());
-        }
         let cut = self.coordinators.request_all(CutDetached(ends.clone()));
-        cut.await.missing.map_or(Ok(()), |error| Err(error.into()))
+        cut.await.missing.map_or(Ok(()), Err)
     }
 
     /// Refuses to give a queue these topics if a cancelled message could then be delivered. New ones begin at `start`.
-    /// `pilgrimage apply` of version 0.6.0 recognises both refusals by their wording.
     #[boxed]
     pub async fn check_topic_change(
         &self,
@@ -64,21 +60,7 @@ impl Queues {
             Err(error) if error.code() == Code::GroupNotFound => return Ok(()),
             Err(error) => return Err(error),
         };
-        if self.node.allows_by_now(Capability::DetachedTopics).await {
-            return self.check_return(queue, &(topics - &current), start).await;
-        }
-        let mut removed = current.difference(topics);
-        if removed.any(|it| self.node.find_topic(it).is_some())
-            && self
-                .exits(queue)
-                .await?
-                .is_some_and(|it| it.0.cancelled != 0)
-        {
-            let why = "cannot lose a topic below cluster level 6, because cancelled messages would be delivered if \
-                       it returned: run `pilgrimage cluster finalize`";
-            return Err(refuse("topics", why.into()));
-        }
-        Ok(())
+        self.check_return(queue, &(topics - &current), start).await
     }
 
     async fn check_return(

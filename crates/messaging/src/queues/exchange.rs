@@ -14,18 +14,15 @@ use crate::GroupError;
 use crate::budget::Share;
 use crate::coordinators::coordinator_request;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName};
+use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::{Action, LockLost, Reservation, Token};
 
-/// The response is none if the acknowledgements have changed nothing, and need a request of their own. From cluster
-/// level 7.
+/// The response is none if the acknowledgements have changed nothing, and need a request of their own.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct AcknowledgeAndReserve(
     pub(super) Vec<(Token, Action)>,
     pub(super) Reserve,
-    /// From cluster level 9.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) Option<StoreResults>,
+    #[serde(default, skip_serializing_if = "Option::is_none")] pub(super) Option<StoreResults>,
 );
 
 /// A response that does not wait for a commit.
@@ -63,7 +60,7 @@ coordinator_request!(
     }
 );
 
-/// Commits the deferred changes, and returns whether the coordinator still has this state. From cluster level 7.
+/// Commits the deferred changes, and returns whether the coordinator still has this state.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CommitDeferred(pub(super) u64);
 
@@ -234,24 +231,19 @@ impl Deliveries {
     ) -> Result<Reserving<Result<Reservation, Nothing>>, GroupError> {
         let reader = &self.queues.message_reader;
         if acks.stage == Stage::Unconfirmed {
-            if self.node.allows(Capability::QueueExchanges) {
-                let request = AcknowledgeAndReserve(
-                    acks.actions.clone(),
-                    reserve.clone(),
-                    acks.store.clone(),
-                );
-                let reserving = reader.reserve(queue, request, |it| {
-                    it.as_ref().and_then(|it| it.reserved.as_ref().ok())
+            let request =
+                AcknowledgeAndReserve(acks.actions.clone(), reserve.clone(), acks.store.clone());
+            let reserving = reader.reserve(queue, request, |it| {
+                it.as_ref().and_then(|it| it.reserved.as_ref().ok())
+            });
+            let reserving = reserving.await?;
+            if let Some(applied) = reserving.response {
+                acks.stage = Stage::Applied(applied.state_id);
+                (acks.results, acks.stored) = (applied.results, applied.stored);
+                return Ok(Reserving {
+                    response: applied.reserved,
+                    give_back: reserving.give_back,
                 });
-                let reserving = reserving.await?;
-                if let Some(applied) = reserving.response {
-                    acks.stage = Stage::Applied(applied.state_id);
-                    (acks.results, acks.stored) = (applied.results, applied.stored);
-                    return Ok(Reserving {
-                        response: applied.reserved,
-                        give_back: reserving.give_back,
-                    });
-                }
             }
             self.commit(queue, acks).await?;
         }

@@ -10,7 +10,7 @@ use crate::coordinators::error::Denial;
 use crate::coordinators::{CoordinatorRequest, coordinator_request};
 use crate::topics::letters::{CopyWait, drain};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName};
+use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::{Exits, Extent, Position, Settings, Uncopied};
 use pilgrimage_node::coordinator::Context;
 
@@ -38,20 +38,16 @@ pub(super) fn reconfigure(
         Vec::from_iter(removed.filter_map(|it| Some(Extent::Topic(topics.get(it)?.id))))
     };
     check_copied(context, &name, &extents)?;
-    let level = context.level;
-    let keeps_finished =
-        Capability::DeletedQueues.level() <= level && name.subscription().is_none();
+    let keeps_finished = name.subscription().is_none();
     // A topic that returns brings its outcomes, which must be of the kind that the queue then keeps.
-    if keeps_finished && find(context, &name)?.keep_outcomes(level) {
+    if keeps_finished && find(context, &name)?.keep_outcomes() {
         store_whole(context, &name)?;
     }
     let queue = find(context, &name)?;
     let (changes, has_kept) = if keeps_finished {
         queue.configure_keeping_finished(settings, &topics, starts, now)?
-    } else if Capability::DetachedTopics.level() <= level {
-        queue.configure_keeping_cancellations(settings, &topics, starts, now)?
     } else {
-        (queue.configure(settings, &topics, starts, now)?, false)
+        queue.configure_keeping_cancellations(settings, &topics, starts, now)?
     };
     keep(context, name.clone(), changes, true);
     if has_kept {
@@ -106,7 +102,7 @@ coordinator_request!(DeleteQueue, "/queue/delete", (), |asked, context| {
     ForceDelete(asked.0).apply(context)
 });
 
-/// Deletes any queue. From cluster level 5.
+/// Deletes any queue.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ForceDelete(GroupName);
 
@@ -119,7 +115,7 @@ coordinator_request!(ForceDelete, "/queue/force-delete", (), |asked, context| {
     Ok(())
 });
 
-/// Finishes the messages below these positions as expired. From cluster level 6.
+/// Finishes the messages below these positions as expired.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ExpireBelow(pub(super) GroupName, pub(super) Vec<Position>);
 
@@ -130,7 +126,6 @@ coordinator_request!(ExpireBelow, "/queue/expire-below", (), |asked, context| {
     Ok(())
 });
 
-/// From cluster level 5.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadExits(GroupName);
 
@@ -145,10 +140,6 @@ coordinator_request!(
 );
 
 impl Queues {
-    pub(super) fn has_exits(&self) -> bool {
-        self.node.allows(Capability::QueueExits)
-    }
-
     /// Repeats a request while the coordinator refuses it for uncopied letters, and they get fewer.
     pub(super) async fn after_letters<Q: CoordinatorRequest>(
         &self,
@@ -223,8 +214,8 @@ impl Queues {
         let mut wait = CopyWait::new();
         loop {
             let uncopied = match self.exits(queue).await {
-                Ok(Some((_, uncopied))) => uncopied,
-                Ok(None) | Err(GroupError::Denied(Denial::NoQueue(_))) => return Ok(()),
+                Ok((_, uncopied)) => uncopied,
+                Err(GroupError::Denied(Denial::NoQueue(_))) => return Ok(()),
                 Err(error) => return Err(error),
             };
             let Err(refusal) = uncopied.check(queue) else {
@@ -250,14 +241,11 @@ impl Queues {
     ) -> Result<(), GroupError> {
         let deleted = match force {
             false => self.after_letters(queue, DeleteQueue(queue.clone())).await,
-            true if self.has_exits() => {
+            true => {
                 self.coordinators
                     .request(queue, ForceDelete(queue.clone()))
                     .await
             }
-            true => Err(GroupError::Denied(Denial::CannotForce(
-                Capability::QueueExits.refusal("force").why(),
-            ))),
         };
         // A refused deletion must leave the SQS attributes, and a retry must remove what an earlier attempt left.
         if matches!(
@@ -271,16 +259,10 @@ impl Queues {
         deleted
     }
 
-    /// How messages have left the queue, and its uncopied letters. None below level 5.
+    /// How messages have left the queue, and its uncopied letters.
     #[boxed]
-    pub async fn exits(&self, queue: &GroupName) -> Result<Option<(Exits, Uncopied)>, GroupError> {
-        match self.has_exits() {
-            true => self
-                .coordinators
-                .request(queue, ReadExits(queue.clone()))
-                .await
-                .map(Some),
-            false => Ok(None),
-        }
+    pub async fn exits(&self, queue: &GroupName) -> Result<(Exits, Uncopied), GroupError> {
+        let request = ReadExits(queue.clone());
+        self.coordinators.request(queue, request).await
     }
 }

@@ -18,7 +18,7 @@ use crate::budget::Share;
 use crate::read::any_changed;
 use crate::{From, GroupError, TopicError};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicId};
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId};
 use pilgrimage_engine::queue::Position;
 
 /// The longest sleep. A queue that is never asked stops holding back retention.
@@ -101,14 +101,14 @@ impl Feed {
             let mut turn = None;
             // A reservation is not stored, so there is no commit to wait for.
             let reserved = match &mut self.route {
-                Some(route) if self.queues.node.allows(Capability::FilteredQueues) => {
+                Some(route) => {
                     turn = route.turn().await;
                     let reserved = route.reserve(&self.queues, self.topics, &reserve).await;
                     self.progress = vec![route.progress()];
                     (self.is_incomplete, is_refreshed) = (route.must_poll(self.topics), true);
                     reserved?
                 }
-                _ => {
+                None => {
                     let coordinators = &self.queues.coordinators;
                     coordinators
                         .request_early(&self.queue, reserve, true)

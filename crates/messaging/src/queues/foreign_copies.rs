@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::record_cursor::RecordCursor;
-use super::{DescribeQueue, MessageReader, find};
+use super::{MessageReader, find};
 use crate::GroupError;
 use crate::coordinators::coordinator_request;
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, Offset, TopicName};
+use pilgrimage_core::types::{GroupName, Offset, TopicName};
 use pilgrimage_engine::queue::{Position, Read};
 
 /// For each original and its copy, returns whether the queue has finished the original.
@@ -28,11 +28,6 @@ coordinator_request!(
             .collect())
     }
 );
-
-/// Whether a copy may take the place of its original. An older binary would then drop the copy as redundant.
-pub(super) fn can_replace(messages: &MessageReader) -> bool {
-    messages.node.allows(Capability::KeptOriginals)
-}
 
 /// The offsets of the copies whose originals the queue has certainly finished. In doubt, it gets a duplicate.
 #[boxed]
@@ -67,30 +62,12 @@ async fn finished(
     }: &Read,
     copies: &[(Offset, StoredRecord)],
 ) -> Result<Vec<bool>, GroupError> {
-    if can_replace(messages) {
-        let position = |offset| Position {
-            topic,
-            partition,
-            offset,
-        };
-        let pairs = Vec::from_iter(
-            copies
-                .iter()
-                .map(|(original, copy)| (position(*original), copy.offset)),
-        );
-        return messages
-            .coordinators
-            .request(queue, FindRedundant(queue.clone(), pairs))
-            .await;
-    }
-    let request = DescribeQueue(queue.clone());
-    let (_, all) = messages.coordinators.request(queue, request).await?;
-    let standing = all
-        .iter()
-        .find(|at| (at.topic, at.partition) == (topic, partition));
-    let done = standing.map_or(Offset::ZERO, |at| at.done);
-    Ok(copies
-        .iter()
-        .map(|(original, _)| *original < done)
-        .collect())
+    let position = |offset| Position {
+        topic,
+        partition,
+        offset,
+    };
+    let pairs = (copies.iter()).map(|(original, copy)| (position(*original), copy.offset));
+    let request = FindRedundant(queue.clone(), pairs.collect());
+    messages.coordinators.request(queue, request).await
 }

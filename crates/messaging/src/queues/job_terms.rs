@@ -1,4 +1,4 @@
-//! What a worker of jobs asks of an acquire besides its messages (PROTOCOL Q37). From cluster level 9.
+//! What a worker of jobs asks of an acquire besides its messages (PROTOCOL Q37).
 
 use std::num::NonZeroU32;
 

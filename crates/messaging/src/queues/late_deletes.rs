@@ -1,4 +1,4 @@
-//! What SQS does with a delete that comes after its visibility timeout. The requests are from cluster level 5.
+//! What SQS does with a delete that comes after its visibility timeout.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,7 +6,7 @@ use super::{Acknowledge, Deliveries, find, store_whole};
 use crate::GroupError;
 use crate::coordinators::coordinator_request;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName};
+use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::{Action, LockLost, Token};
 
 /// Acknowledges only the messages whose locks have not expired.
@@ -64,21 +64,15 @@ coordinator_request!(FindAccepted, "/queue/accepted", bool, |asked, context| {
 });
 
 impl Deliveries {
-    /// Whether a delivery is known to have been accepted. It is not below cluster level 5, or without a coordinator.
+    /// Whether a delivery is known to have been accepted. It is not without a coordinator.
     #[boxed]
     pub async fn was_accepted(&self, queue: &GroupName, token: Token) -> bool {
-        if !self.node.allows(Capability::SqsRedrive) {
-            return false;
-        }
         let request = FindAccepted(queue.clone(), token);
         matches!(self.coordinators.request(queue, request).await, Ok(true))
     }
 
     /// From now on, a message whose last lock has expired can be accepted until the next acquire.
     pub async fn spare_overdue(&self, queue: &GroupName) -> Result<(), GroupError> {
-        if !self.node.allows(Capability::SqsRedrive) {
-            return Ok(());
-        }
         let request = SpareOverdue(queue.clone());
         self.coordinators.request(queue, request).await
     }
@@ -90,9 +84,6 @@ impl Deliveries {
         queue: &GroupName,
         actions: Vec<(Token, Action)>,
     ) -> Result<Vec<Result<(), LockLost>>, GroupError> {
-        if !self.node.allows(Capability::SqsRedrive) {
-            return self.acknowledge(queue, actions).await;
-        }
         let request = AcknowledgeInTime(Acknowledge {
             queue: queue.clone(),
             actions,

@@ -11,7 +11,7 @@ use super::{MessageReader, Queues, Take, find};
 use crate::GroupError;
 use crate::coordinators::coordinator_request;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, TopicName};
+use pilgrimage_core::types::{GroupName, TopicName};
 use pilgrimage_engine::queue::{Fairness, Reservation, Token};
 
 /// After this time, no further scan begins.
@@ -37,11 +37,9 @@ pub struct State {
     pub(super) latest_per_key: bool,
     pub(super) is_full: bool,
     pub is_scanning: bool,
-    /// Older versions count it as scanning.
     #[serde(default)]
     pub(super) is_rebuilding: bool,
     pub replaced: BTreeSet<Token>,
-    /// Older versions lack this field and the next two.
     #[serde(default)]
     pub(crate) fairness: Fairness,
     #[serde(default)]
@@ -51,7 +49,7 @@ pub struct State {
     pub(crate) is_limited: bool,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) urgent: BTreeSet<TopicName>,
-    /// Whether unread messages may wait for a snoozed or an unfinished key. From cluster level 9.
+    /// Whether unread messages may wait for a snoozed or an unfinished key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_held_keys: bool,
 }
@@ -61,7 +59,6 @@ pub(crate) struct ReadState(GroupName);
 
 coordinator_request!(ReadState, "/queue/state", State, |asked, context| {
     let (now, wall) = (context.now, context.wall);
-    let has_reports = Capability::QueueReports.level() <= context.level;
     let queue = find(context, &asked.0)?;
     Ok(State {
         latest_per_key: queue.is_latest_per_key(),
@@ -73,7 +70,7 @@ coordinator_request!(ReadState, "/queue/state", State, |asked, context| {
         is_paused: queue.is_paused(),
         is_limited: !queue.fairness().is_off() && queue.is_limited(now, wall),
         urgent: queue.urgent().clone(),
-        has_held_keys: has_reports && queue.has_held_keys(),
+        has_held_keys: queue.has_held_keys(),
     })
 });
 
@@ -81,7 +78,7 @@ impl Queues {
     /// Finds out whether a queue is full, for one that is paused and thus has no consumer that would.
     #[boxed]
     pub async fn check_full(&self, queue: &GroupName) {
-        if self.message_reader.has_scans()
+        if self.coordinators.has_groups()
             && let Ok(state) = self.message_reader.state(queue).await
         {
             self.full
@@ -95,7 +92,7 @@ impl Queues {
         &self,
         queue: &GroupName,
     ) -> Result<(bool, Option<String>), GroupError> {
-        if !self.message_reader.has_scans() {
+        if !self.coordinators.has_groups() {
             return Ok((false, self.full.warning(queue)));
         }
         let state = self.message_reader.state(queue).await?;
@@ -108,12 +105,8 @@ impl Queues {
 }
 
 impl MessageReader {
-    pub(crate) fn has_scans(&self) -> bool {
-        self.node.allows(Capability::LatestPerKey) && self.coordinators.has_groups()
-    }
-
     pub(crate) async fn state(&self, queue: &GroupName) -> Result<State, GroupError> {
-        if !self.has_scans() {
+        if !self.coordinators.has_groups() {
             return Ok(State::default());
         }
         self.coordinators
@@ -130,7 +123,7 @@ impl MessageReader {
         only_in_flight: bool,
     ) -> Result<State, GroupError> {
         let deadline = Instant::now() + SCAN_TIMEOUT;
-        while self.has_scans() {
+        while self.coordinators.has_groups() {
             let request = ReserveScans(queue.clone(), only_in_flight);
             let reserving = self.reserve(queue, request, Option::as_ref).await?;
             let Some(scans) = reserving.response else {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 
 use super::found_records::Records;
@@ -10,10 +11,11 @@ use super::message_reader::{AT_ONCE, MessageReader, TAKE_BYTES};
 use super::{Take, foreign_copies};
 use crate::FetchError;
 use crate::budget::{READ_COPIES, header_memory};
-use crate::read::{RecordCursor, report_corrupt};
+use crate::read::sparse::Wanted;
+use crate::read::{Amount, RecordCursor, report_corrupt};
 use pilgrimage_core::record::{Record, RecordRef, RedrivenCopy, StoredRecord, due, hash_key};
 use pilgrimage_core::tuning::{self, RarePath, threshold};
-use pilgrimage_core::types::{Capability, GroupName, Offset, Timestamp, TopicId, TopicName};
+use pilgrimage_core::types::{GroupName, Offset, Timestamp, TopicId, TopicName};
 use pilgrimage_engine::queue::{Candidate, CandidateKind, Found, Read, ReadKind};
 
 /// Bytes read at a time from one partition; at first as many as small messages take.
@@ -25,6 +27,8 @@ const RUN_GAP: u64 = 4_096;
 const RUN_READS: usize = 256;
 /// Reads of up to so many messages are one run at any distance, which saves a request or a thread hop for each.
 const SHORT_READ: u32 = 8;
+/// A read of more offsets in a row is no sparse read.
+const FEW_OFFSETS: u64 = 32;
 
 /// What the read of a run has found.
 struct RunFound {
@@ -60,9 +64,7 @@ impl MessageReader {
             false => record.size(),
         };
         // A run ends at its first failure, which must not hold up distant messages again and again.
-        let joins_distant = 1 < reads.len()
-            && self.node.allows(Capability::SparseReads)
-            && !self.failures.has_recent(self.node.now());
+        let joins_distant = 1 < reads.len() && !self.failures.has_recent(self.node.now());
         let runs = Vec::from_iter(
             reads
                 .chunk_by(|read, next| is_one_run(read, next, joins_distant))
@@ -237,6 +239,40 @@ impl MessageReader {
         Ok(look)
     }
 
+    /// The batches at `offset` of a run of reads, and the end of what readers may see. They may leave out offsets
+    /// between the reads.
+    pub(super) async fn fetch_for_queue(
+        &self,
+        topic: &TopicName,
+        run: &[Read],
+        offset: Offset,
+        max_bytes: usize,
+    ) -> Result<(Bytes, Offset), FetchError> {
+        let (read, run_end) = (&run[0], end_of(&run[run.len() - 1]));
+        let count: u64 = run.iter().map(|it| u64::from(it.max_messages())).sum();
+        let span = run_end.0 - read.from.0;
+        let wanted = if 2 * count < span {
+            let ranges = run.iter().map(|it| it.from.max(offset)..end_of(it));
+            Some(Wanted(ranges.filter(|it| !it.is_empty()).collect()))
+        } else {
+            let may_jump = !read.is_scan() && span <= FEW_OFFSETS && offset < run_end;
+            may_jump.then(|| Wanted::range(offset..run_end))
+        };
+        let (reader, partition) = (&self.reader, read.partition);
+        let fetched = if let Some(wanted) = wanted {
+            let fetching = reader.fetch_sparse(topic, partition, &wanted, max_bytes);
+            Box::pin(reader.while_led(topic, partition, fetching)).await?
+        } else {
+            let amount = match read.kind {
+                ReadKind::Messages(_) | ReadKind::ShortScan(_) => Amount::part(max_bytes, span),
+                _ => max_bytes.into(),
+            };
+            let fetching = reader.fetch(topic, partition, offset, amount);
+            Box::pin(reader.while_led(topic, partition, fetching)).await?
+        };
+        Ok((fetched.batches, fetched.high_watermark))
+    }
+
     /// Reads a run. For a single read it returns `count` messages, from beyond it if the log is compacted.
     /// What was redriven for others is left out, like a compacted record.
     async fn look_at(
@@ -319,8 +355,7 @@ impl MessageReader {
                     let mut stored = record.to_stored();
                     let copy = RedrivenCopy::of(&batch.header, &record);
                     let is_copy = copy.is_some();
-                    let is_replacing = copy.is_some_and(|it| it.replaces.is_some())
-                        && foreign_copies::can_replace(self);
+                    let is_replacing = copy.is_some_and(|it| it.replaces.is_some());
                     if let Some(copy) = copy {
                         match copy.replaces {
                             _ if copy.is_for(queue) => {}
@@ -401,7 +436,7 @@ fn finds_replacements(read: &Read) -> bool {
     matches!(read.kind, ReadKind::Scan | ReadKind::ShortScan(_))
 }
 
-pub(super) fn end_of(read: &Read) -> Offset {
+fn end_of(read: &Read) -> Offset {
     Offset(read.from.0.saturating_add(read.max_messages().into()))
 }
 

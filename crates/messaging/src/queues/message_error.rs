@@ -1,9 +1,7 @@
 //! The errors of operations on single messages and chosen dead letters.
 
-use crate::coordinators::released;
 use crate::{FetchError, GroupError};
-use pilgrimage_core::types::{Capability, Code};
-use pilgrimage_node::node::Node;
+use pilgrimage_core::types::Code;
 
 /// Why an operation on single messages failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -20,19 +18,9 @@ pub enum MessageError {
     /// The queue cannot remember more cancelled messages or removed dead letters.
     #[error("{0}")]
     Full(String),
-    /// The cluster's upgrade is not finalized.
-    #[error("{}", Capability::SingleMessages.refusal("an operation on a single message"))]
-    NotFinalized,
     /// The queue or a topic failed.
     #[error(transparent)]
-    Queue(#[from] released::GroupError),
-}
-
-#[doc(hidden)]
-impl From<GroupError> for MessageError {
-    fn from(error: GroupError) -> Self {
-        Self::Queue(error.into())
-    }
+    Queue(#[from] GroupError),
 }
 
 impl MessageError {
@@ -40,7 +28,7 @@ impl MessageError {
     pub fn code(&self) -> Code {
         match self {
             Self::NotFound(_) => Code::RecordNotFound,
-            Self::InFlight(_) | Self::NotFinalized => Code::Conflict,
+            Self::InFlight(_) => Code::Conflict,
             Self::Full(_) => Code::LimitReached,
             Self::Queue(error) => error.code(),
         }
@@ -50,12 +38,5 @@ impl MessageError {
 impl From<FetchError> for MessageError {
     fn from(error: FetchError) -> Self {
         Self::Queue(error.into())
-    }
-}
-
-pub(crate) async fn require_single_messages(node: &Node) -> Result<(), MessageError> {
-    match node.allows_by_now(Capability::SingleMessages).await {
-        true => Ok(()),
-        false => Err(MessageError::NotFinalized),
     }
 }

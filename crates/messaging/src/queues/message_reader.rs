@@ -9,7 +9,6 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::found_records::Records;
 use super::job_terms::{JobTerms, TakeJobs};
-use super::read_cache::ReadCache;
 use super::read_failures::ReadFailures;
 use super::reminder_topics::ReminderTopics;
 use super::wait_times::due_since;
@@ -35,7 +34,6 @@ pub struct MessageReader {
     pub(super) coordinators: Arc<Coordinators>,
     pub(super) reader: Arc<Reader>,
     pub(super) reminder_topics: Arc<ReminderTopics>,
-    pub(super) cache: ReadCache,
     pub(super) failures: ReadFailures,
     /// For health.
     pub unreadable_delays: UnreadableDelays,

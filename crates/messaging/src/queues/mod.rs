@@ -1,6 +1,5 @@
 //! Work queues: the requests to their coordinators, and their configuration.
 
-mod above_retention;
 pub(super) mod acknowledge;
 mod acquire;
 pub(super) mod background_scans;
@@ -18,6 +17,7 @@ pub mod feed;
 pub(super) mod foreign_copies;
 mod found_records;
 mod full;
+pub(super) mod implicit;
 pub(super) mod job_terms;
 mod key_histories;
 pub(super) mod late_deletes;
@@ -28,31 +28,33 @@ pub(super) mod message_error;
 mod message_reader;
 mod moved_keys;
 pub(super) mod oldest_due;
-pub(super) mod read_cache;
 mod read_failures;
 pub(super) mod read_settings;
 pub mod record_cursor;
 pub(super) mod refused_workers;
 mod reminder_topics;
+mod removals;
 pub(super) mod replay;
 pub(super) mod report;
 pub(super) mod results;
-pub(super) mod retention_floor;
 pub mod routing;
 mod sqs_expiry;
+pub(super) mod unfinished;
 mod unreadable_delays;
 mod wait_times;
 mod waiters;
 
 pub use acquire::{Acquire, Deliveries, Message, Receiver, overdue_after};
-pub use config::{ConfigState, QueueChange, QueueConfig};
+pub use config::{ConfigState, QueueChange};
 pub(super) use configure::{Configure, SwapSettings};
 pub use exchange::Exchanged;
 pub use fair::{FairnessPatch, QueueControls};
 pub use full::FullQueues;
+pub use implicit::Presence;
 pub use job_terms::JobTerms;
 pub use message_reader::MessageReader;
 pub(crate) use message_reader::TAKE_BYTES;
+pub use pilgrimage_engine::queue::QueueConfig;
 pub use reminder_topics::ReminderTopics;
 pub use unreadable_delays::UnreadableDelays;
 pub use wait_times::WaitTimes;
@@ -62,7 +64,6 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use self::backlog::{Backlog, Backlogs};
-use self::read_cache::ReadCache;
 use self::read_failures::ReadFailures;
 use self::refused_workers::RefusalNotices;
 use super::GroupError;
@@ -74,11 +75,11 @@ use crate::topics::Topics;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::{self, RarePath};
 use pilgrimage_core::types::{
-    Capability, GroupName, InvalidSettings, NodeId, Offset, Partition, TopicId, TopicName,
+    GroupName, InvalidSettings, NodeId, Offset, Partition, TopicId, TopicName,
 };
 use pilgrimage_engine::queue::{
-    Action, Change, Found, KeyHistory, Lease, LockLost, Parking, Position, Queue, ReadKind,
-    Refusal, Reservation, Settings, Standing, Token, released,
+    Action, Change, Found, KeyHistory, Lease, LockLost, Parking, Queue, ReadKind, Refusal,
+    Reservation, Settings, Standing, Token,
 };
 use pilgrimage_node::coordinator::{Context, Entry, Subject, SubjectState};
 use pilgrimage_node::node::Node;
@@ -109,22 +110,22 @@ pub(super) fn keep(
 
 /// Proposes a snapshot of the queue, after a change that no [`Change`] describes.
 pub(super) fn store_whole(context: &mut Context<'_>, name: &GroupName) -> Result<(), Denial> {
-    let whole = SubjectState::Queue(released::wrap(find(context, name)?.stored()));
+    let whole = SubjectState::Queue(Box::new(find(context, name)?.stored()));
     context.write(Subject::Group(name.clone()), Entry::Whole(whole));
     Ok(())
 }
 
-/// Lets a queue store the history of its jobs from now on, if the cluster level allows that.
+/// Lets a queue store the history of its jobs from now on.
 pub(super) fn begin_history(context: &mut Context<'_>, name: &GroupName) -> Result<(), Denial> {
-    match may_keep_history(context.level, name) && find(context, name)?.keep_history() {
+    match has_jobs(name) && find(context, name)?.keep_history() {
         true => store_whole(context, name),
         false => Ok(()),
     }
 }
 
 /// A subscription has no jobs.
-fn may_keep_history(level: u32, name: &GroupName) -> bool {
-    Capability::JobHistory.level() <= level && name.subscription().is_none()
+fn has_jobs(name: &GroupName) -> bool {
+    name.subscription().is_none()
 }
 
 fn refuse(setting: &'static str, why: &str) -> Denial {
@@ -139,16 +140,16 @@ pub(super) struct Reserve {
     pub(super) max: usize,
     /// How far partitions can be read, as far as the asker has looked.
     pub(super) ends: Vec<(TopicId, Partition, Offset)>,
-    /// Whether the consumer takes several messages of one key. Older versions ignore it.
+    /// Whether the consumer takes several messages of one key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) runs: bool,
-    /// Whether the leases count as no deliveries. Older versions ignore it.
+    /// Whether the leases count as no deliveries.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) uncounted: bool,
-    /// With it, a reservation does not wait for a commit. Older versions ignore it.
+    /// With it, a reservation does not wait for a commit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) if_empty: Option<IfEmpty>,
-    /// A worker's node, and for how many messages the other acquires there are waiting. From cluster level 9.
+    /// A worker's node, and for how many messages the other acquires there are waiting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) idle: Option<(NodeId, usize)>,
 }
@@ -177,7 +178,6 @@ pub(super) struct Nothing {
     /// Whether its limit of messages keeps the queue from newer ones.
     #[serde(default)]
     is_full: bool,
-    /// Older versions ignore it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_fair: bool,
 }
@@ -187,6 +187,10 @@ coordinator_request!(
     "/queue/reserve",
     Result<Reservation, Nothing>,
     |asked, context| {
+        // Its first worker creates it, with the settings that it brings.
+        if asked.max != 0 && find(context, &asked.queue)?.is_provisional() {
+            return Err(Denial::NoQueue(asked.queue));
+        }
         set_filtered(context, &asked.queue, false)?;
         asked.choose(context)
     }
@@ -208,7 +212,6 @@ fn set_filtered(
 impl Reserve {
     fn choose(self, context: &mut Context<'_>) -> Result<Result<Reservation, Nothing>, Denial> {
         let (now, wall) = (context.now, context.wall);
-        let has_runs = self.runs && Capability::MessageRuns.level() <= context.level;
         let deaths = match self.uncounted {
             true => Vec::new(),
             false => find(context, &self.queue)?.end_overdue(now, wall),
@@ -230,7 +233,7 @@ impl Reserve {
         });
         let unparked = queue.unpark(now, wall);
         tuning::report(RarePath::Unparking, || !unparked.is_empty());
-        let reserved = match (self.uncounted, has_runs) {
+        let reserved = match (self.uncounted, self.runs) {
             // An urgent message may have come since the queue last heard where its logs end.
             _ if lacks_ends && queue.fairness().has_urgent => None,
             (true, _) if self.max == 0 && queue.fairness().is_off() => {
@@ -282,17 +285,16 @@ pub(super) struct Take {
     /// For each read, the offset from which missing records were removed by compaction, and not lost.
     #[serde(default)]
     retained_from: Vec<Offset>,
-    /// For each scan, the second half of each message's key hash. Older versions ignore it.
+    /// For each scan, the second half of each message's key hash.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     key_tails: Vec<Vec<u64>>,
-    /// The indexes of the reads that were left out. Older versions take them for failed.
+    /// The indexes of the reads that were left out.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     unread: Vec<usize>,
-    /// From cluster level 7.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     histories: Vec<KeyHistory>,
     pub(super) lock_ms: Option<u32>,
-    /// The state that has the acquire's acknowledgements. No other one hands out messages. From cluster level 7.
+    /// The state that has the acquire's acknowledgements. No other one hands out messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     state_id: Option<u64>,
 }
@@ -334,14 +336,14 @@ coordinator_request!(Take, "/queue/take", Vec<Lease>, |asked, context| {
         context.wake_consumers(asked.queue.clone());
     }
     let (now, wall, restored_at) = (context.now, context.wall, context.restored_at);
-    let (mut found, may_salt) = (asked.found, Capability::SaltedKeys.level() <= context.level);
-    let level = context.level;
+    let (mut found, started_at) = (asked.found, context.started_at());
     let queue = find(context, &asked.queue)?;
-    let is_salted = may_salt && queue.ensure_salt(|| uuid::Uuid::new_v4().into_bytes());
-    let begins_outcomes = queue.keep_outcomes(level);
-    let begins_history = may_keep_history(level, &asked.queue) && queue.keep_history();
+    let is_salted = queue.ensure_salt(rand::random);
+    let begins_outcomes = queue.keep_outcomes();
+    let begins_history = has_jobs(&asked.queue) && queue.keep_history();
     // B3: the tokens that would come next may have been issued after a restored backup was taken.
-    if queue.raise_generation(restored_at) || is_salted || begins_outcomes || begins_history {
+    let is_raised = queue.raise_generation(restored_at) | queue.note_start(started_at);
+    if is_raised || is_salted || begins_outcomes || begins_history {
         store_whole(context, &asked.queue)?;
     }
     let queue = find(context, &asked.queue)?;
@@ -430,23 +432,6 @@ coordinator_request!(
     }
 );
 
-/// What queues need, so that retention leaves it alone.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Needs;
-
-coordinator_request!(
-    Needs,
-    "/queue/needs",
-    Vec<(GroupName, Vec<Position>)>,
-    |_asked, context| {
-        let now = context.now;
-        let needs = context
-            .queues()
-            .map(|(name, it)| (name.clone(), it.needed(now)));
-        Ok(needs.collect())
-    }
-);
-
 /// Where a queue stands in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueuePartition {
@@ -513,7 +498,6 @@ impl Queues {
                 coordinators: coordinators.clone(),
                 reader: reader.clone(),
                 reminder_topics: reminder_topics.clone(),
-                cache: ReadCache::default(),
                 failures: ReadFailures::default(),
                 unreadable_delays: UnreadableDelays::default(),
                 wait_times: WaitTimes::default(),

@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ConfigState, QueueConfig, Queues, find};
+use super::{ConfigState, Queues, find};
 use crate::GroupError;
 use crate::coordinators::coordinator_request;
+use crate::coordinators::error::Denial;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Code, GroupName};
+use pilgrimage_core::types::{Code, GroupName, TopicName};
 use pilgrimage_engine::queue::Settings;
 
-/// From cluster level 7.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadSettings {
     queue: GroupName,
@@ -29,7 +29,6 @@ coordinator_request!(
     }
 );
 
-/// From cluster level 8.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadConfig(GroupName);
 
@@ -44,38 +43,28 @@ impl Queues {
     /// The committed configuration of a queue, if that exists.
     #[boxed]
     pub async fn config_state(&self, queue: &GroupName) -> Result<Option<ConfigState>, GroupError> {
-        let state = if self.node.allows(Capability::LastingLimits) && self.coordinators.has_groups()
-        {
-            self.coordinators
-                .request(queue, ReadConfig(queue.clone()))
-                .await
-        } else {
-            self.described_config_state(queue).await
-        };
-        match state {
+        if !self.coordinators.has_groups() {
+            return Ok(None);
+        }
+        let request = ReadConfig(queue.clone());
+        match self.coordinators.request(queue, request).await {
             Err(error) if error.code() == Code::GroupNotFound => Ok(None),
             state => state.map(Some),
         }
     }
 
-    /// An older coordinator does not say whether a queue is busy, so its counts must tell.
-    async fn described_config_state(&self, queue: &GroupName) -> Result<ConfigState, GroupError> {
-        let (settings, standings) = self.coordinated_state(queue).await?;
-        let state = self.message_reader.state(queue).await?;
-        Ok(ConfigState {
-            config: QueueConfig {
-                settings,
-                latest_per_key: state.latest_per_key,
-                fairness: state.fairness,
-                urgent: state.urgent,
-            },
-            is_busy: standings.iter().any(|it| it.counts.known() != 0),
-        })
-    }
-
     /// The committed settings of a queue.
     pub async fn queue_settings(&self, queue: &GroupName) -> Result<Settings, GroupError> {
         self.read_settings(queue, true).await
+    }
+
+    /// Whether `source` or another topic of the queue is untiered. The others do not count while they are unknown.
+    pub(crate) async fn has_untiered(&self, queue: &GroupName, source: &TopicName) -> bool {
+        let others = self.queue_settings(queue).await.map(|it| it.topics);
+        let others = others.unwrap_or_default();
+        let topics = others.iter().chain([source]);
+        let mut topics = topics.filter_map(|name| self.node.find_topic(name));
+        topics.any(|it| self.topics.is_untiered(it.entry.id))
     }
 
     /// The settings that the queue's next request will meet, for authorising that request. Reading them neither starts
@@ -90,8 +79,8 @@ impl Queues {
         queue: &GroupName,
         awaits_commit: bool,
     ) -> Result<Settings, GroupError> {
-        if !self.node.allows(Capability::QueueExchanges) || !self.coordinators.has_groups() {
-            return Ok(self.coordinated_state(queue).await?.0);
+        if !self.coordinators.has_groups() {
+            return Err(GroupError::Denied(Denial::NoQueue(queue.clone())));
         }
         let request = ReadSettings {
             queue: queue.clone(),

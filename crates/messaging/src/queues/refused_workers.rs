@@ -9,14 +9,13 @@ use tokio::time::{Instant, timeout};
 
 use super::{Queues, find};
 use crate::coordinators::coordinator_request;
-use pilgrimage_core::types::{Capability, GroupName};
+use pilgrimage_core::types::GroupName;
 
 /// A node tells each queue once in this time, and waits as long for the response.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The most queues that it tells in that time.
 const MAX_QUEUES: usize = 256;
 
-/// From cluster level 9.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct NoteRefusedWorker(GroupName);
 
@@ -51,10 +50,7 @@ impl RefusalNotices {
 impl Queues {
     /// Notes that a worker who may use the queue was told to retry later. It does not wait for the coordinator.
     pub fn note_refused_worker(&self, queue: &GroupName) {
-        if !self.coordinators.has_groups()
-            || !self.node.allows(Capability::QueueReports)
-            || !self.refusal_notices.begin(queue, Instant::now())
-        {
+        if !self.coordinators.has_groups() || !self.refusal_notices.begin(queue, Instant::now()) {
             return;
         }
         let (coordinators, queue) = (self.coordinators.clone(), queue.clone());

@@ -13,9 +13,7 @@ use crate::{From, GroupError};
 use pilgrimage_core::auth::directory;
 use pilgrimage_core::record::{StoredRecord, partition_for_key};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{
-    Capability, Code, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
-};
+use pilgrimage_core::types::{Code, GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
 use pilgrimage_engine::queue::{Position, Settings};
 use pilgrimage_metadata::Catalog;
 use pilgrimage_node::node::{CatalogError, Node, Topic, TopicError};
@@ -89,8 +87,7 @@ impl ReminderTopics {
         let Some(id) = self.node.known_topic(topic).await?.map(|it| it.entry.id) else {
             return Ok(());
         };
-        let catalog = self.node.store().catalog();
-        if has_one_key_form(&catalog, id) || !catalog.allows(Capability::FinalCancellations) {
+        if has_one_key_form(&self.node.store().catalog(), id) {
             return Ok(());
         }
         let decide = |catalog: Arc<Catalog>| {
@@ -175,9 +172,6 @@ impl ReminderTopics {
     }
 
     async fn store(&self, topic: TopicId, misplaced: Timestamp) {
-        if !self.node.allows(Capability::FinalCancellations) {
-            return;
-        }
         let key = reminders_entry(topic);
         let decide = |catalog: Arc<Catalog>| {
             let one_form = match misplaced_at(&catalog, topic) {

@@ -1,5 +1,4 @@
 //! The requests with which a subscription delivers finished messages again, and waiting ones sooner (PROTOCOL Q24).
-//! From cluster level 6.
 
 use std::collections::BTreeSet;
 
@@ -11,9 +10,7 @@ use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
 use crate::{From, GroupError};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{
-    Capability, GroupName, InvalidSettings, Offset, Partition, TopicName,
-};
+use pilgrimage_core::types::{GroupName, InvalidSettings, Offset, Partition, TopicName};
 use pilgrimage_engine::queue::{Extent, Position, Refusal, ReplayReport, Token};
 use pilgrimage_node::coordinator::Context;
 
@@ -31,7 +28,7 @@ fn check_rewind(
     check_copied(context, queue, &Vec::from_iter(positions.iter().map(rest)))
 }
 
-/// Each position comes with the end of its log. From cluster level 7.
+/// Each position comes with the end of its log.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Replay(GroupName, Vec<(Position, Offset)>);
 
@@ -43,7 +40,6 @@ coordinator_request!(Replay, "/queue/replay", (), |asked, context| {
     store_whole(context, &asked.0)
 });
 
-/// From cluster level 7.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReportReplays(GroupName, Vec<Position>);
 
@@ -53,17 +49,6 @@ coordinator_request!(
     ReplayReport,
     |asked, context| Ok(find(context, &asked.0)?.replay_report(&asked.1))
 );
-
-/// A replay at cluster level 6.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Rewind(GroupName, Vec<Position>);
-
-coordinator_request!(Rewind, "/queue/rewind", (), |asked, context| {
-    let now = context.now;
-    check_rewind(context, &asked.0, &asked.1)?;
-    find(context, &asked.0)?.rewind(asked.1, now);
-    store_whole(context, &asked.0)
-});
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct EndPauses(GroupName);
@@ -95,7 +80,6 @@ impl Queues {
         topics: &BTreeSet<TopicName>,
         from: From,
     ) -> Result<(), GroupError> {
-        let is_stored = self.node.allows_by_now(Capability::EventIdentity).await;
         let (mut positions, mut ends) = (Vec::new(), Vec::new());
         for name in topics {
             let Some(topic) = self.node.known_topic(name).await? else {
@@ -107,32 +91,22 @@ impl Queues {
                     partition,
                     offset: self.reader.resolve(name, partition, from).await?,
                 });
-                if is_stored {
-                    ends.push(self.reader.acknowledged_end(name, partition).await?);
-                }
+                ends.push(self.reader.acknowledged_end(name, partition).await?);
             }
             self.check_reminder_reset(queue, name, &positions).await?;
         }
-        if is_stored {
-            let spans = positions.into_iter().zip(ends).collect();
-            return self
-                .after_letters(queue, Replay(queue.clone(), spans))
-                .await;
-        }
-        self.after_letters(queue, Rewind(queue.clone(), positions))
+        let spans = positions.into_iter().zip(ends).collect();
+        self.after_letters(queue, Replay(queue.clone(), spans))
             .await
     }
 
-    /// Tells which of these messages were replayed. Below level 7, the report is empty.
+    /// Tells which of these messages were replayed.
     #[boxed]
     pub async fn replay_report(
         &self,
         queue: &GroupName,
         positions: Vec<Position>,
     ) -> Result<ReplayReport, GroupError> {
-        if !self.node.allows(Capability::EventIdentity) {
-            return Ok(ReplayReport::default());
-        }
         let request = ReportReplays(queue.clone(), positions);
         self.coordinators.request(queue, request).await
     }

@@ -14,7 +14,7 @@ use crate::GroupError;
 use crate::coordinators::coordinator_request;
 use pilgrimage_core::health::{QueueReport, QueueTotals};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, Partition, TopicId, TopicName};
+use pilgrimage_core::types::{GroupName, Partition, TopicId, TopicName};
 use pilgrimage_engine::queue::DueMessages;
 
 /// How long a report reads the logs, for ages and for keys each. KEDA waits for three seconds.
@@ -22,7 +22,7 @@ const READ_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a node that does not respond may delay the samples for health.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// With the due messages of each partition that the queue has not read. Other nodes send it from cluster level 9.
+/// With the due messages of each partition that the queue has not read.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReadDemand(GroupName, Vec<((TopicId, Partition), u64)>);
 
@@ -40,7 +40,7 @@ coordinator_request!(
     }
 );
 
-/// Lists the dead-letter topic of each queue that has one. From cluster level 9.
+/// Lists the dead-letter topic of each queue that has one.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ListLetterTopics {}
 
@@ -81,7 +81,7 @@ impl Queues {
                 false => Ok(()),
             }
         };
-        if self.coordinators.has_groups() && self.node.allows(Capability::QueueReports) {
+        if self.coordinators.has_groups() {
             // The messages that it has not read count as runnable.
             let _ = timeout(READ_TIMEOUT, reading).await;
         }
@@ -89,17 +89,9 @@ impl Queues {
 
     /// The topics that receive dead letters, as far as the coordinators respond.
     pub(crate) async fn letter_topics(&self) -> BTreeSet<TopicName> {
-        if !self.node.allows(Capability::QueueReports) {
-            return BTreeSet::new();
-        }
         let listing = self.coordinators.request_all(ListLetterTopics {});
         let listed = timeout(LIST_TIMEOUT, listing).await.into_iter();
         listed.flat_map(|it| it.all).map(|it| it.1).collect()
-    }
-
-    /// Whether this node can ask the queue's coordinator for its demand.
-    pub fn knows_demand(&self, queue: &GroupName) -> bool {
-        self.node.allows(Capability::QueueReports) || self.coordinators.is_here(queue)
     }
 
     /// The due messages and the counters of a queue that was just described with these partitions.
@@ -109,11 +101,6 @@ impl Queues {
         queue: &GroupName,
         partitions: &[QueuePartition],
     ) -> Result<(DueMessages, QueueTotals), GroupError> {
-        if !self.knows_demand(queue) {
-            self.node
-                .require(Capability::QueueReports, "the report of a queue")
-                .await?;
-        }
         let unseen = partitions
             .iter()
             .map(|at| ((at.standing.topic, at.standing.partition), at.unseen()));

@@ -9,9 +9,7 @@ use crate::topics::sqs::{ExpireBacklog, Expiry};
 use crate::{FetchError, GroupError};
 use pilgrimage_core::record::Header;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{
-    Capability, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
-};
+use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
 use pilgrimage_engine::queue::{Position, Token};
 use pilgrimage_node::node::{RouteError, TopicError};
 
@@ -116,16 +114,14 @@ impl Queues {
         )
     }
 
-    /// Finishes the expired messages of a topic. Below level 6 it does nothing.
+    /// Finishes the expired messages of a topic.
     async fn expire_older(
         &self,
         queue: &GroupName,
         topic: &TopicName,
         expiry: Expiry,
     ) -> Result<(), GroupError> {
-        if !self.node.allows(Capability::ExpiredBacklogs)
-            || self.queue_settings(queue).await?.keep_unfinished
-        {
+        if self.queue_settings(queue).await?.keep_unfinished {
             return Ok(());
         }
         let (found, mut positions) = (self.node.existing_topic(topic).await?, Vec::new());

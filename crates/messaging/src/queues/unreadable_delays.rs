@@ -1,4 +1,5 @@
-//! Tells health when a queue has ignored a delay header. Kafka producers may write one that is no time.
+//! Tells health when a queue has ignored a delay header. A mirror or an earlier release may have stored one
+//! that is no time.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

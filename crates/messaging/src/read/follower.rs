@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::keys::SoughtKey;
-use super::{Fetched, From, Reader};
+use super::{Amount, Fetched, From, Reader};
 use crate::FetchError;
 use pilgrimage_core::types::{FetchPosition, Offset, Partition, ReadReplica, TopicName};
 use pilgrimage_node::partition::PartitionHandle;
@@ -57,7 +57,7 @@ impl Reader {
         copy: &PartitionHandle,
         from: FetchPosition,
     ) -> Result<Offset, FetchError> {
-        self.check_kept(copy, from)?;
+        self.check_kept(copy, from).await?;
         let committed = copy.reader().high_watermark();
         if committed < from.offset {
             return Ok(committed);
@@ -91,7 +91,6 @@ impl Source {
 
     /// As [`fetch`](Self::fetch), but it may leave out the records of other keys. If the reader `decodes` keys, it
     /// keeps those in the schema registry's wire format.
-    #[doc(hidden)]
     pub async fn fetch_key(
         &self,
         from: FetchPosition,
@@ -115,14 +114,18 @@ impl Source {
     }
 
     /// The position at `offset` for a reader that cannot read the record before it. It has the earliest leader epoch
-    /// that this record can have had, which is enough to notice a recreated topic (R6).
-    #[doc(hidden)]
+    /// that this record can have had, which is enough to notice a recreated topic (R6). Once a start has skipped
+    /// epochs, it has the latest (B5).
     pub fn position_at(&self, offset: Offset) -> FetchPosition {
         let view = self.reader.node.view();
         let topic = view.topic(&self.topic).filter(|_| offset != Offset::ZERO);
         let Some(record) = topic.and_then(|topic| view.partition(topic.id, self.partition)) else {
             return offset.into();
         };
+        if view.catalog.needs_true_epochs(record) {
+            let epoch = Some(record.leader_epoch);
+            return FetchPosition { offset, epoch };
+        }
         std::iter::once(&record.first_epoch)
             .chain(record.unclean_epochs.iter())
             .map(|epoch| FetchPosition {
@@ -150,7 +153,7 @@ impl Source {
     pub async fn reach(&mut self, seen: FetchPosition, asked: Instant) -> Result<(), FetchError> {
         let mut progress = self.reader.progress(&self.topic).await?;
         if let Some(copy) = self.follower() {
-            self.reader.check_kept(&copy, seen)?;
+            self.reader.check_kept(&copy, seen).await?;
             let shows = async {
                 let is_committed = |_: &u64| seen.offset <= copy.reader().high_watermark();
                 progress.wait_for(is_committed).await.ok()?;
@@ -202,7 +205,7 @@ impl Source {
     pub async fn check_position(&self, at: FetchPosition) -> Result<(), FetchError> {
         match self.follower() {
             Some(copy) if copy.reader().log_start() <= at.offset => {
-                self.reader.check_kept(&copy, at)
+                self.reader.check_kept(&copy, at).await
             }
             _ => {
                 self.reader
@@ -233,6 +236,14 @@ impl Source {
         from: FetchPosition,
         max_bytes: usize,
     ) -> Result<Fetched, FetchError> {
+        self.fetch_amount(from, max_bytes.into()).await
+    }
+
+    pub(super) async fn fetch_amount(
+        &self,
+        from: FetchPosition,
+        amount: Amount,
+    ) -> Result<Fetched, FetchError> {
         let reader = &self.reader;
         let is_on_disk = |copy: &PartitionHandle| copy.reader().log_start() <= from.offset;
         if let Some(copy) = self.follower().filter(is_on_disk) {
@@ -244,18 +255,13 @@ impl Source {
                     high_watermark: end,
                 });
             }
-            reader.learn_missed_trims(&copy).await;
-            let read = match copy.read(from.offset, max_bytes).await {
-                Ok(batches) => reader.without_trimmed(&copy, from.offset, batches).await,
-                failed => failed,
-            };
-            match read {
+            match reader.read_replica(&copy, from.offset, amount).await {
                 Ok(batches) => return Ok(reader.fetched(batches, from, end)),
                 Err(error) => reader.replicas.read_failed(&copy, from.offset, &error),
             }
         }
         reader
-            .fetch(&self.topic, self.partition, from, max_bytes)
+            .fetch(&self.topic, self.partition, from, amount)
             .await
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Fetched, Reader, Source};
+use super::{Amount, Fetched, Reader, Source};
 use crate::FetchError;
 use pilgrimage_core::record::with_records;
 use pilgrimage_core::tasks::boxed;
@@ -15,14 +15,32 @@ pub(crate) const GAP_READ_BYTES: usize = 64 * 1024;
 impl Source {
     /// As [`fetch`](Self::fetch), but every batch has a record at or after `from`. No batches means that there is no
     /// record up to `next`, which is then the end of what readers may see.
-    #[doc(hidden)]
     pub async fn fetch_records(
         &self,
+        from: FetchPosition,
+        max_bytes: usize,
+    ) -> Result<Fetched, FetchError> {
+        self.fetch_past_gaps(from, max_bytes.into()).await
+    }
+
+    /// The same for a reader that will use about so many `records`. It may get small pieces of the stored batches.
+    pub async fn fetch_part(
+        &self,
+        from: FetchPosition,
+        max_bytes: usize,
+        records: usize,
+    ) -> Result<Fetched, FetchError> {
+        self.fetch_past_gaps(from, Amount::part(max_bytes, records))
+            .await
+    }
+
+    async fn fetch_past_gaps(
+        &self,
         mut from: FetchPosition,
-        mut max_bytes: usize,
+        mut amount: Amount,
     ) -> Result<Fetched, FetchError> {
         loop {
-            let mut fetched = self.fetch(from, max_bytes).await?;
+            let mut fetched = self.fetch_amount(from, amount).await?;
             if fetched.next.offset <= from.offset {
                 return Ok(fetched);
             }
@@ -35,7 +53,7 @@ impl Source {
             if !fetched.batches.is_empty() {
                 return Ok(fetched);
             }
-            (from, max_bytes) = (fetched.next, max_bytes.max(GAP_READ_BYTES));
+            (from, amount.bytes) = (fetched.next, amount.bytes.max(GAP_READ_BYTES));
         }
     }
 }
@@ -66,9 +84,9 @@ impl Reader {
         topic: &TopicName,
         partition: Partition,
         from: FetchPosition,
-        max_bytes: usize,
+        amount: impl Into<Amount>,
     ) -> Result<Fetched, FetchError> {
         let source = self.source(topic, partition, ReadReplica::Leader);
-        source.fetch_records(from, max_bytes).await
+        source.fetch_past_gaps(from, amount.into()).await
     }
 }

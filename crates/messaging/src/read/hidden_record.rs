@@ -10,13 +10,13 @@ use super::{Reader, RecordCursor, report_corrupt};
 use crate::FetchError;
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Offset, Partition, TopicName};
+use pilgrimage_core::types::{Offset, Partition, TopicName};
 use pilgrimage_node::node::RouteError;
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::partition::PartitionHandle;
 use pilgrimage_storage::ReadError;
 
-/// Asks for the batch at an offset, which follows the response. From cluster level 9.
+/// Asks for the batch at an offset, which follows the response.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ReadHidden {
     partition: PartitionKey,
@@ -31,7 +31,7 @@ ask!(
 );
 
 impl Reader {
-    /// The record whose write was acknowledged at this offset, unless it is gone. Below level 9, a hidden one seems gone.
+    /// The record whose write was acknowledged at this offset, unless it is gone.
     #[boxed]
     pub async fn acknowledged_record(
         self: &Arc<Self>,
@@ -39,21 +39,16 @@ impl Reader {
         partition: Partition,
         offset: Offset,
     ) -> Result<Option<StoredRecord>, FetchError> {
-        let batches = if self.node.allows(Capability::HiddenReads) {
-            let topic = self.fetch_topic(topic).await?;
-            let read = self.node.at_leader(
-                &topic,
-                partition,
-                |partition| ReadHidden { partition, offset },
-                &[],
-                |handle| async move { self.read_hidden_here(&handle, offset).await },
-            );
-            let (read, batches) = read.await?;
-            read.map(|()| batches)?
-        } else {
-            let fetched = self.fetch_records(topic, partition, offset.into(), 1);
-            fetched.await?.batches
-        };
+        let found = self.fetch_topic(topic).await?;
+        let read = self.node.at_leader(
+            &found,
+            partition,
+            |partition| ReadHidden { partition, offset },
+            &[],
+            |handle| async move { self.read_hidden_here(&handle, offset).await },
+        );
+        let (read, batches) = read.await?;
+        read?;
         let cursor = RecordCursor::open(self.decompression(), batches).await;
         let (records, _) = decode(cursor, offset, 1, 1)
             .map_err(|cause| report_corrupt(topic, partition, offset, cause))?;

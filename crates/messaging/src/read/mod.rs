@@ -1,6 +1,8 @@
 //! The read path: resolves offsets and fetches batches from the leader of a partition.
 
+mod append_times;
 mod by_key;
+mod cache;
 mod cursor;
 mod follower;
 pub(super) mod gaps;
@@ -8,16 +10,19 @@ pub(super) mod hidden_record;
 pub(super) mod keys;
 pub(super) mod peer;
 pub(super) mod positions;
+mod receipt;
 mod records;
 pub(super) mod remote_watch;
 pub(super) mod sparse;
 mod trimmed;
 
 pub use by_key::{KeyWait, NextRead};
+pub(crate) use cache::Amount;
 pub use cursor::{LentBatch, RecordCursor, report_corrupt};
 pub use follower::Source;
-pub use keys::LookupError;
-pub use positions::ConsumeError;
+pub use keys::{LEADER_SKEW_MS, LookupError};
+pub use positions::{ConsumeError, Consumption, Delivery};
+pub use receipt::Receipt;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,7 +33,9 @@ use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use self::append_times::AppendTimes;
 use self::by_key::KeyTables;
+use self::cache::ReadCache;
 use self::keys::KeyIndexes;
 use self::peer::{Bounds, Fetch, FetchedAt, Resolve};
 use self::positions::Positions;
@@ -49,9 +56,6 @@ use pilgrimage_node::node::{Node, Place, RouteError, Topic, TopicError};
 use pilgrimage_node::partition::PartitionHandle;
 use pilgrimage_node::replica::{DamageState, Replicas, open_range};
 use pilgrimage_storage::ReadError;
-
-/// How long a description waits for the object store to learn the age of a record.
-const COLD_AGE_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(250);
 
 /// Where a reader begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +91,8 @@ pub struct Reader {
     positions: Positions,
     pub(crate) key_indexes: Arc<KeyIndexes>,
     pub(crate) split_batches: Arc<SplitBatches>,
+    pub(crate) cache: Arc<ReadCache>,
+    pub(crate) append_times: AppendTimes,
     key_tables: KeyTables,
     catch_ups: CatchUps,
     pub(crate) budget: ReadBudget,
@@ -109,6 +115,8 @@ impl Reader {
             positions: Positions::default(),
             key_indexes: KeyIndexes::new(node, budgets),
             split_batches: SplitBatches::new(node, budgets),
+            cache: ReadCache::new(node, budgets),
+            append_times: AppendTimes::new(budgets.plan),
             key_tables: KeyTables::new(&budgets.key_readers),
             catch_ups: CatchUps::default(),
             budget: budget.clone(),
@@ -191,19 +199,14 @@ impl Reader {
         epoch: Option<LeaderEpoch>,
     ) -> Result<Result<Offset, FetchError>, NotLeader> {
         if let From::Offset(offset) = from
-            && let Err(error) = self.check_kept(handle, FetchPosition { offset, epoch })
+            && let Err(error) = self
+                .check_kept(handle, FetchPosition { offset, epoch })
+                .await
         {
             return Ok(Err(error));
         }
         let reader = handle.reader();
-        let failed = |error| match error {
-            ReadError::Closed => Err(NotLeader::default()),
-            error => {
-                let start = handle.start();
-                self.replicas.read_failed(handle, start, &error);
-                Ok(Err(self.unread(handle, start, error)))
-            }
-        };
+        let failed = |error| self.failed(handle, handle.start(), error).map(Err);
         let turn = |bytes| self.decompression().take(bytes);
         let searched_to = reader.last_stable_offset();
         let mut found = match from {
@@ -223,7 +226,9 @@ impl Reader {
             return Ok(Err(error.into()));
         }
         if let From::Offset(offset) = from
-            && let Err(error) = self.check_kept(handle, FetchPosition { offset, epoch })
+            && let Err(error) = self
+                .check_kept(handle, FetchPosition { offset, epoch })
+                .await
         {
             return Ok(Err(error));
         }
@@ -264,12 +269,24 @@ impl Reader {
     }
 
     /// Refuses to go on where a reader is whose records are not in the log any more (PROTOCOL R6).
-    fn check_kept(&self, handle: &PartitionHandle, at: FetchPosition) -> Result<(), FetchError> {
+    async fn check_kept(
+        &self,
+        handle: &PartitionHandle,
+        at: FetchPosition,
+    ) -> Result<(), FetchError> {
         let name = handle.name();
-        let view = self.node.store().view();
-        let view = view.borrow();
-        let record = view.partition(handle.reader().topic_id(), name.partition);
-        match record.and_then(|record| record.lost_from(at)) {
+        let (mut lost, bound) = {
+            let view = self.node.store().view();
+            let view = view.borrow();
+            let record = view.partition(handle.reader().topic_id(), name.partition);
+            let bound = record.and_then(|record| view.catalog.epoch_bound(record, at.epoch?));
+            (record.and_then(|record| record.lost_from(at)), bound)
+        };
+        // B5: no election tells of storage that was put back to a snapshot.
+        if let Some(bound) = bound.filter(|_| lost.is_none()) {
+            lost = handle.later_epoch_below(bound, at.offset).await;
+        }
+        match lost {
             None => Ok(()),
             Some(kept) => Err(FetchError::Truncated {
                 partition: name.clone(),
@@ -278,18 +295,19 @@ impl Reader {
         }
     }
 
-    /// Batches from the one that holds `from`, at most about `max_bytes` of them (at least one).
+    /// Batches from the one that holds `from`, at most about that `amount` of them (at least one). They are the stored
+    /// ones if it is a number of bytes.
     pub async fn fetch(
         &self,
         topic: &TopicName,
         partition: Partition,
         from: impl Into<FetchPosition>,
-        max_bytes: usize,
+        amount: impl Into<Amount>,
     ) -> Result<Fetched, FetchError> {
-        let from = from.into();
+        let (from, amount) = (from.into(), amount.into());
         let found = self.fetch_topic(topic).await?;
         if let Some(handle) = found.leading(partition)?
-            && let Ok(fetched) = self.fetch_here(handle, from, max_bytes).await
+            && let Ok(fetched) = self.fetch_here(handle, from, amount).await
         {
             return fetched;
         }
@@ -302,11 +320,12 @@ impl Reader {
                     key,
                     from: from.offset,
                     epoch: from.epoch,
-                    max_bytes,
+                    max_bytes: amount.bytes,
+                    records: amount.records,
                 },
                 &[],
                 |handle| async move {
-                    let fetched = self.fetch_here(&handle, from, max_bytes).await?;
+                    let fetched = self.fetch_here(&handle, from, amount).await?;
                     Ok(FetchedAt::with_batches(fetched))
                 },
             )
@@ -332,18 +351,49 @@ impl Reader {
         &self,
         handle: &PartitionHandle,
         position: FetchPosition,
-        max_bytes: usize,
+        amount: Amount,
     ) -> Result<Result<Fetched, FetchError>, NotLeader> {
-        let (batches, end) = match self.read_here(handle, position, max_bytes).await? {
-            Ok(read) => read,
+        let from = position.offset;
+        let end = match self.end_of_read(handle, position).await? {
+            Ok(Some(end)) => end,
+            Ok(None) => return Ok(Ok(self.fetched(Bytes::new(), position, from))),
             Err(error) => return Ok(Err(error)),
         };
-        Ok(
-            match self.without_trimmed(handle, position.offset, batches).await {
-                Ok(batches) => Ok(self.fetched(batches, position, end)),
-                Err(error) => Err(self.unread(handle, position.offset, error)),
-            },
-        )
+        Ok(match self.read_replica(handle, from, amount).await {
+            Ok(batches) => Ok(self.fetched(batches, position, end)),
+            Err(error) => Err(self.failed(handle, from, error)?),
+        })
+    }
+
+    /// The batches of a fetch from a leader's or a follower's log, or from the cache.
+    async fn read_replica(
+        &self,
+        handle: &PartitionHandle,
+        from: Offset,
+        amount: Amount,
+    ) -> Result<Bytes, ReadError> {
+        self.learn_missed_trims(handle).await;
+        if let Some(batches) = self.cache.get(handle, from, amount) {
+            return Ok(batches);
+        }
+        let version = amount.records.and_then(|_| handle.version_at(from));
+        let read = self.read_untrimmed(handle, from, amount.bytes).await?;
+        Ok(self.cache.keep(handle, version, from, amount, read).await)
+    }
+
+    /// Reports a leader's failed read, and returns the error for its reader.
+    fn failed(
+        &self,
+        handle: &PartitionHandle,
+        from: Offset,
+        error: ReadError,
+    ) -> Result<FetchError, NotLeader> {
+        // The partition went to another node: that one has the records.
+        if matches!(error, ReadError::Closed) {
+            return Err(NotLeader::default());
+        }
+        self.replicas.read_failed(handle, from, &error);
+        Ok(self.unread(handle, from, error))
     }
 
     /// The batches of a fetch and the end of what readers may see, not yet counted as given out.
@@ -360,16 +410,10 @@ impl Reader {
             Err(error) => return Ok(Err(error)),
         };
         self.learn_missed_trims(handle).await;
-        let batches = match handle.read(from, max_bytes).await {
-            Ok(batches) => batches,
-            // The partition went to another node: that one has the records.
-            Err(ReadError::Closed) => return Err(NotLeader::default()),
-            Err(error) => {
-                self.replicas.read_failed(handle, from, &error);
-                return Ok(Err(self.unread(handle, from, error)));
-            }
-        };
-        Ok(Ok((batches, end)))
+        Ok(match handle.read(from, max_bytes).await {
+            Ok(batches) => Ok((batches, end)),
+            Err(error) => Err(self.failed(handle, from, error)?),
+        })
     }
 
     /// The end of what a reader at `position` may see, or none if it is at that end.
@@ -378,7 +422,7 @@ impl Reader {
         handle: &PartitionHandle,
         position: FetchPosition,
     ) -> Result<Result<Option<Offset>, FetchError>, NotLeader> {
-        if let Err(error) = self.check_kept(handle, position) {
+        if let Err(error) = self.check_kept(handle, position).await {
             return Ok(Err(error));
         }
         let from = position.offset;
@@ -588,18 +632,11 @@ impl Reader {
             None => end,
         };
         let next = next.map(|next| next.max(start)).filter(|next| *next < end);
-        let batch = match next {
-            Some(next) if next < handle.reader().log_start() => {
-                let read = tokio::time::timeout(COLD_AGE_TIMEOUT, handle.read(next, 1));
-                read.await.ok().and_then(Result::ok)
-            }
-            Some(next) => handle.read(next, 1).await.ok(),
+        let appended = match next {
+            Some(next) => self.append_times.at(handle, next).await,
             None => None,
         };
-        let header = batch.and_then(|batch| Header::parse(&batch).ok());
-        // A rewritten batch may not know its append time.
-        let appended = header.map(|header| header.append_time);
-        Ok((start, end, appended.filter(|time| time.0 != 0)))
+        Ok((start, end, appended))
     }
 
     /// What is done with a partition, as long as somebody leads it: for those who have others to go on with, and

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Fetched, From, Reader};
+use super::{Amount, Fetched, From, Reader};
 use crate::FetchError;
 use pilgrimage_core::types::{FetchPosition, LeaderEpoch, Offset, Timestamp};
 use pilgrimage_node::node::rpc::{Ask, FETCH_BYTES, NotLeader, PartitionKey, ask, bare};
@@ -17,6 +17,9 @@ pub(crate) struct Fetch {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) epoch: Option<LeaderEpoch>,
     pub(crate) max_bytes: usize,
+    /// With it, the response may have only the pieces of batches that cover so many records. Older nodes ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) records: Option<u32>,
 }
 
 ask!(
@@ -96,12 +99,15 @@ impl Reader {
         match self.node.led_partition(ask.key) {
             Err(not_leader) => bare(Err(not_leader)),
             Ok((_, handle)) => {
-                let max_bytes = ask.max_bytes.min(FETCH_BYTES);
+                let amount = Amount {
+                    bytes: ask.max_bytes.min(FETCH_BYTES),
+                    records: ask.records,
+                };
                 let from = FetchPosition {
                     offset: ask.from,
                     epoch: ask.epoch,
                 };
-                match self.fetch_here(&handle, from, max_bytes).await {
+                match self.fetch_here(&handle, from, amount).await {
                     Err(not_leader) => bare(Err(not_leader)),
                     Ok(Err(error)) => bare(Ok(Err(error))),
                     Ok(Ok(fetched)) => (Ok(Ok(FetchedAt::from(&fetched))), fetched.batches),

@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 
-use super::{Reader, RecordCursor, report_corrupt};
+use super::{Amount, Reader, RecordCursor, report_corrupt};
 use crate::FetchError;
 use crate::budget::record_memory;
-use pilgrimage_core::record::{BatchError, StoredRecord};
+use pilgrimage_core::record::{BatchError, RedrivenCopy, StoredRecord};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{FetchPosition, Offset, Partition, TopicName};
 
 /// The memory of decoded records from which a read ends within a batch. The next read decompresses that batch again.
 const DECODED_BYTES: usize = 4 * 1024 * 1024;
+/// A caller that asks for fewer bytes wants a few records, of about `RECORD_BYTES` each, and not the rest of their batch.
+const PARTIAL_BYTES: usize = 32 * 1024;
+const RECORD_BYTES: usize = 256;
 
 impl Reader {
     /// Some records from `at` on, in batches of about so many bytes, and where the next ones are. There is at
@@ -23,7 +26,11 @@ impl Reader {
         at: FetchPosition,
         bytes: usize,
     ) -> Result<(Vec<StoredRecord>, FetchPosition), FetchError> {
-        let fetched = self.fetch_records(topic, partition, at, bytes).await?;
+        let amount = match bytes < PARTIAL_BYTES {
+            true => Amount::part(bytes, bytes.div_ceil(RECORD_BYTES)),
+            false => bytes.into(),
+        };
+        let fetched = self.fetch_records(topic, partition, at, amount).await?;
         let cursor = RecordCursor::open(self.decompression(), fetched.batches).await;
         let most = match self.budget.is_counted() {
             true => DECODED_BYTES.max(bytes),
@@ -32,6 +39,29 @@ impl Reader {
         let (records, next) = decode(cursor, at.offset, bytes, most)
             .map_err(|cause| report_corrupt(topic, partition, at.offset, cause))?;
         Ok((records, next.unwrap_or(fetched.next)))
+    }
+
+    /// As [`records_from`](Self::records_from), without the redriven copies that plain reads skip.
+    #[boxed]
+    pub async fn originals_from(
+        self: &Arc<Self>,
+        topic: &TopicName,
+        partition: Partition,
+        mut at: FetchPosition,
+        bytes: usize,
+    ) -> Result<(Vec<StoredRecord>, FetchPosition), FetchError> {
+        let id = self.fetch_topic(topic).await?.entry.id;
+        loop {
+            let (mut records, next) = self.records_from(topic, partition, at, bytes).await?;
+            let is_end = records.is_empty();
+            records.retain(|it| {
+                !RedrivenCopy::of_record(id, &it.record).is_some_and(RedrivenCopy::is_skipped)
+            });
+            if is_end || !records.is_empty() {
+                return Ok((records, next));
+            }
+            at = next;
+        }
     }
 }
 

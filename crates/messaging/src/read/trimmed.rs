@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::Reader;
 use pilgrimage_core::record::{Header, cut_at};
 use pilgrimage_core::tasks::{boxed, bulk};
-use pilgrimage_core::types::{Capability, Offset};
+use pilgrimage_core::types::Offset;
 use pilgrimage_node::partition::PartitionHandle;
 use pilgrimage_storage::ReadError;
 
@@ -31,7 +31,7 @@ impl Reader {
     /// A node that was paused or cut off may have missed a trim, so it applies the latest metadata before it reads.
     /// Without a quorum it serves what it has.
     pub(super) async fn learn_missed_trims(&self, handle: &PartitionHandle) {
-        if !self.node.contact().is_current() && self.node.allows(Capability::FinalTrims) {
+        if !self.node.contact().is_current() {
             self.catch_up(handle).await;
         }
     }
@@ -62,13 +62,14 @@ impl Reader {
         is_current
     }
 
-    /// The batches of a read at `from`, without the records below the partition's start.
-    pub(super) async fn without_trimmed(
+    /// The batches at `from`, without the records below the partition's start.
+    pub(super) async fn read_untrimmed(
         &self,
         handle: &PartitionHandle,
         from: Offset,
-        batches: Bytes,
+        max_bytes: usize,
     ) -> Result<Bytes, ReadError> {
+        let batches = handle.read(from, max_bytes).await?;
         let Some(first) = Header::parse(&batches)
             .ok()
             .filter(|it| it.base_offset < from)

@@ -14,7 +14,6 @@ use uuid::Uuid;
 
 pub(crate) use self::cache::SchemaCache;
 use crate::objects::EntryCost;
-use pilgrimage_core::types::Capability;
 use pilgrimage_metadata::{ApplyError, Catalog};
 use pilgrimage_node::node::{CatalogError, Node, TopicError};
 use pilgrimage_schema::registry::{Entries, Load, Scan, Write};
@@ -41,14 +40,6 @@ impl Entries for Stored<'_> {
         } else {
             Box::new(self.0.under(prefix))
         }
-    }
-
-    fn allows_extended_schemas(&self) -> bool {
-        self.0.allows(Capability::ExtendedSchemas)
-    }
-
-    fn allows_numbering(&self) -> bool {
-        self.0.allows(Capability::MessageNumbering)
     }
 }
 

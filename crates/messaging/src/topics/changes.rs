@@ -11,8 +11,8 @@ use pilgrimage_core::tasks::boxed;
 use crate::ProduceError;
 use crate::objects::{Purpose, Reserved};
 use pilgrimage_core::types::{
-    Capability, CleanupPatch, CleanupSettings, InvalidSettings, Partition, TierPatch, TopicConfig,
-    TopicConfigPatch, TopicId, TopicName, TopicPatch, TopicSettings,
+    CleanupPatch, CleanupSettings, InvalidSettings, Partition, TierPatch, TopicConfig, TopicId,
+    TopicName, TopicPatch, TopicSettings,
 };
 use pilgrimage_metadata::{ApplyError, Command, Rejected, ReplicaChange, TopicChange};
 use pilgrimage_node::controller;
@@ -68,6 +68,36 @@ fn cleanup_to_propose(
     }
 }
 
+/// The part of `tier` to propose.
+pub(crate) fn tier_to_propose(name: &TopicName, tier: &TierPatch) -> Result<TierPatch, TopicError> {
+    let (setting, why) = match tier {
+        _ if !name.is_internal() => return Ok(*tier),
+        TierPatch {
+            tiered: Some(false),
+            ..
+        } => ("tiered", "is always true for an internal topic"),
+        TierPatch {
+            local_retention_ms: Some(Some(_)),
+            ..
+        } => ("local_retention_ms", INTERNAL),
+        TierPatch {
+            local_retention_bytes: Some(Some(_)),
+            ..
+        } => ("local_retention_bytes", INTERNAL),
+        _ => return Ok(TierPatch::default()),
+    };
+    let (setting, why) = (setting.into(), why.into());
+    Err(InvalidSettings { setting, why }.into())
+}
+
+/// Refuses the names that users may not give a topic.
+pub(super) fn check_name(name: &TopicName) -> Result<(), TopicError> {
+    match name.is_internal() {
+        true => Err(TopicError::Reserved(name.clone())),
+        false => Ok(()),
+    }
+}
+
 impl Topics {
     /// Whether the topic was given `tiered: false`, which keeps it out of a present or future object store.
     pub fn is_untiered(&self, id: TopicId) -> bool {
@@ -115,49 +145,13 @@ impl Topics {
         Ok(self.node.existing_topic(name).await?)
     }
 
-    /// The part of `tier` to propose. Below level 3 nothing may be stored about it, so only the defaults are accepted.
-    pub(crate) async fn tier_to_propose(
-        &self,
-        name: &TopicName,
-        tier: &TierPatch,
-    ) -> Result<TierPatch, TopicError> {
-        let refuse = |setting: &'static str, why: &'static str| {
-            let (setting, why) = (setting.into(), why.into());
-            Err(InvalidSettings { setting, why }.into())
-        };
-        let node = &self.node;
-        let is_early = !tier.is_empty() && !node.allows_by_now(Capability::ObjectStorage).await;
-        let keeps_out = tier.tiered == Some(false);
-        match tier.needs_store() {
-            Some(setting) if is_early => refuse(
-                setting,
-                "needs an object store, and `pilgrimage cluster finalize`",
-            ),
-            _ if keeps_out && name.is_internal() => {
-                refuse("tiered", "is always true for an internal topic")
-            }
-            _ if keeps_out && is_early => refuse(
-                "tiered",
-                "cannot be stored until the upgrade is finalized: run `pilgrimage cluster finalize`, and set it \
-                 before the cluster gets an object store",
-            ),
-            _ if is_early => Ok(TierPatch::default()),
-            _ if !name.is_internal() => Ok(*tier),
-            _ if tier.local_retention_ms.flatten().is_some() => {
-                refuse("local_retention_ms", INTERNAL)
-            }
-            _ if tier.local_retention_bytes.flatten().is_some() => {
-                refuse("local_retention_bytes", INTERNAL)
-            }
-            _ => Ok(TierPatch::default()),
-        }
-    }
-
     /// Sets `tiered: false` on a topic.
     pub(crate) async fn untier(&self, name: &TopicName) -> Result<TopicDescription, TopicError> {
-        let mut patch = TopicConfigPatch::default();
-        patch.tier.tiered = Some(false);
-        Box::pin(self.alter_topic_with(name, &patch)).await
+        let patch = TopicPatch {
+            tiered: Some(false),
+            ..TopicPatch::default()
+        };
+        Box::pin(self.alter_topic(name, &patch)).await
     }
 
     /// Settings of a topic that is made now and says nothing else.
@@ -177,50 +171,30 @@ impl Topics {
         name: &TopicName,
         patch: &TopicPatch,
     ) -> Result<(bool, TopicDescription), TopicError> {
-        self.put_topic_with(name, &patch.clone().into()).await
-    }
-
-    /// As [`put_topic`](Self::put_topic), with any settings.
-    pub async fn put_topic_with(
-        &self,
-        name: &TopicName,
-        patch: &TopicConfigPatch,
-    ) -> Result<(bool, TopicDescription), TopicError> {
         self.put_topic_and(name, patch, Alongside::default()).await
     }
 
-    /// As [`put_topic_with`](Self::put_topic_with). `alongside` applies only if the topic is created.
+    /// As [`put_topic`](Self::put_topic). `alongside` applies only if the topic is created.
     pub async fn put_topic_and(
         &self,
         name: &TopicName,
-        patch: &TopicConfigPatch,
+        patch: &TopicPatch,
         alongside: Alongside<'_>,
     ) -> Result<(bool, TopicDescription), TopicError> {
-        self.check_name(name)?;
+        check_name(name)?;
         self.create(name, patch, alongside, Purpose::New).await
     }
 
-    /// Creates a dead-letter topic. It may overdraw the memory for objects, because a queue's messages wait for it.
-    pub(crate) async fn put_letter_topic(
+    /// Creates a queue's topic of dead letters or results. It may overdraw the memory for objects, because the queue's
+    /// messages wait for it.
+    pub(crate) async fn put_queue_topic(
         &self,
         name: &TopicName,
-        patch: &TopicConfigPatch,
+        patch: &TopicPatch,
     ) -> Result<(), TopicError> {
-        self.check_name(name)?;
+        check_name(name)?;
         let created = self.create(name, patch, Alongside::default(), Purpose::Upkeep);
         created.await.map(drop)
-    }
-
-    /// Refuses the names that users may not give a topic.
-    pub(super) fn check_name(&self, name: &TopicName) -> Result<(), TopicError> {
-        let needed = match name.as_str().starts_with("__debezium-heartbeat") {
-            true => Capability::UnderscoreTopics,
-            false => Capability::AnyUnderscores,
-        };
-        if name.is_internal() || (name.as_str().starts_with("__") && !self.node.allows(needed)) {
-            return Err(TopicError::Reserved(name.clone()));
-        }
-        Ok(())
     }
 
     /// As [`put_topic`](Self::put_topic), for internal topics too.
@@ -228,7 +202,7 @@ impl Topics {
     pub(crate) async fn put_any_topic(
         &self,
         name: &TopicName,
-        patch: &TopicConfigPatch,
+        patch: &TopicPatch,
     ) -> Result<(bool, TopicDescription), TopicError> {
         self.create(name, patch, Alongside::default(), Purpose::New)
             .await
@@ -238,11 +212,11 @@ impl Topics {
     pub(super) async fn creation(
         &self,
         name: &TopicName,
-        patch: &TopicConfigPatch,
+        patch: &TopicPatch,
     ) -> Result<TopicChange, TopicError> {
         let config = TopicConfig::from(self.defaults()).of_new_topic(patch)?;
-        let cleanup = cleanup_to_propose(name, &patch.cleanup)?;
-        let tier = self.tier_to_propose(name, &patch.tier).await?;
+        let cleanup = cleanup_to_propose(name, &patch.cleanup_patch())?;
+        let tier = tier_to_propose(name, &patch.tier_patch())?;
         let topic = TopicId(Uuid::now_v7());
         let create = Command::CreateTopic {
             name: name.clone(),
@@ -261,7 +235,7 @@ impl Topics {
     async fn create(
         &self,
         name: &TopicName,
-        patch: &TopicConfigPatch,
+        patch: &TopicPatch,
         alongside: Alongside<'_>,
         purpose: Purpose,
     ) -> Result<(bool, TopicDescription), TopicError> {
@@ -277,7 +251,7 @@ impl Topics {
         };
         let topic = self.topic(name).await?;
         // Without a store every topic reads as untiered, so it matches whether or not the setting is stored.
-        if patch.tier.tiered == Some(false) && !self.is_untiered(topic.id) {
+        if patch.tiered == Some(false) && !self.is_untiered(topic.id) {
             return Ok((created, self.untier(name).await?));
         }
         Ok((created, topic))
@@ -318,15 +292,6 @@ impl Topics {
         name: &TopicName,
         patch: &TopicPatch,
     ) -> Result<TopicDescription, TopicError> {
-        self.alter_topic_with(name, &patch.clone().into()).await
-    }
-
-    /// As [`alter_topic`](Self::alter_topic), with any settings.
-    pub async fn alter_topic_with(
-        &self,
-        name: &TopicName,
-        patch: &TopicConfigPatch,
-    ) -> Result<TopicDescription, TopicError> {
         self.apply_patch(name, patch).await?;
         self.topic(name).await
     }
@@ -335,7 +300,7 @@ impl Topics {
     pub async fn apply_patch(
         &self,
         name: &TopicName,
-        patch: &TopicConfigPatch,
+        patch: &TopicPatch,
     ) -> Result<(), TopicError> {
         let change = self.alteration(name, patch).await?;
         self.alter(name, patch, change, None).await
@@ -346,12 +311,12 @@ impl Topics {
     pub async fn apply_patch_and(
         &self,
         name: &TopicName,
-        patch: &TopicConfigPatch,
+        patch: &TopicPatch,
         alongside: Alongside<'_>,
     ) -> Result<(), TopicError> {
         let mut change = self.alteration(name, patch).await?;
         change.moves = alongside.moves.to_vec();
-        if *patch == TopicConfigPatch::default() {
+        if *patch == TopicPatch::default() {
             change.settings = None;
         }
         self.alter(name, patch, change, alongside.entry).await
@@ -361,18 +326,26 @@ impl Topics {
     pub(super) async fn alteration(
         &self,
         name: &TopicName,
-        patch: &TopicConfigPatch,
+        patch: &TopicPatch,
     ) -> Result<TopicChange, TopicError> {
-        let cleanup = cleanup_to_propose(name, &patch.cleanup)?;
-        let tier = self.tier_to_propose(name, &patch.tier).await?;
+        let change = self.forced_alteration(name, patch).await?;
+        self.check_growth(name, patch).await?;
+        Ok(change)
+    }
+
+    /// The same, whatever queues consume the topic.
+    pub(super) async fn forced_alteration(
+        &self,
+        name: &TopicName,
+        patch: &TopicPatch,
+    ) -> Result<TopicChange, TopicError> {
+        let cleanup = cleanup_to_propose(name, &patch.cleanup_patch())?;
+        let tier = tier_to_propose(name, &patch.tier_patch())?;
         let topic = self.node.existing_topic(name).await?;
-        super::mirrors::check_change(&topic, &patch.settings)?;
-        if let Some(partitions) = patch.settings.partitions {
-            self.check_growth(name, partitions).await?;
-        }
+        super::mirrors::check_change(&topic, patch)?;
         let alter = Command::AlterTopic {
             name: name.clone(),
-            patch: patch.settings.clone(),
+            patch: patch.basic(),
             at: self.node.now(),
         };
         Ok(TopicChange {
@@ -383,21 +356,21 @@ impl Topics {
         })
     }
 
-    async fn alter(
+    pub(super) async fn alter(
         &self,
         name: &TopicName,
-        patch: &TopicConfigPatch,
+        patch: &TopicPatch,
         change: TopicChange,
         entry: Option<EntryEdit<'_>>,
     ) -> Result<(), TopicError> {
         let reserved = Box::pin(self.reserve(name, &change, Purpose::New)).await?;
-        if let Some(retention_ms) = patch.settings.retention_ms {
+        if let Some(retention_ms) = patch.retention_ms {
             self.expire_before_extension(change.topic, retention_ms)
                 .await?;
         }
         let changed = Box::pin(self.propose(change, entry, reserved)).await;
         changed.map_err(|error| failure(name, error))?;
-        if patch.cleanup.cleanup.is_some() || patch.settings.partitions.is_some() {
+        if patch.cleanup.is_some() || patch.partitions.is_some() {
             // Writes check and place keys by the local topic table. A node that lags accepts records
             // without a key for a moment longer, which compaction keeps.
             let _ = self.node.catch_up_all().await;

@@ -1,7 +1,6 @@
 //! Keeps a topic's records until the queues that gave them up have copied them (PROTOCOL Q14).
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -11,11 +10,10 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Topics;
 use crate::coordinators::coordinator_request;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicId, TopicName};
+use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
 use pilgrimage_engine::queue::{Extent, Uncopied, UncopiedLetters};
 use pilgrimage_node::coordinator::Context;
 use pilgrimage_node::node::TopicError;
-use pilgrimage_node::replica::FirstUncopied;
 
 /// The longest wait for letters to be copied, and for the next one of them.
 const COPY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -65,7 +63,7 @@ pub(crate) fn drain(context: &mut Context<'_>, name: &GroupName, extents: &[Exte
     uncopied
 }
 
-/// Lists a topic's queues, each with its uncopied letters in the extent. From cluster level 5.
+/// Lists a topic's queues, each with its uncopied letters in the extent.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindUncopied {
     topic: TopicId,
@@ -94,7 +92,7 @@ coordinator_request!(
     }
 );
 
-/// Tells a queue which offsets the partitions of a topic hold. From cluster level 5.
+/// Tells a queue which offsets the partitions of a topic hold.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReportBounds(GroupName, TopicId, Vec<(Partition, Range<Offset>)>);
 
@@ -108,27 +106,22 @@ coordinator_request!(ReportBounds, "/queue/bounds", (), |asked, context| {
 });
 
 impl Topics {
-    /// The responses that arrive in time, and whether all did. Below level 5 only this node's coordinators know
-    /// the request.
-    async fn find_uncopied(&self, request: FindUncopied) -> (Vec<(GroupName, Uncopied)>, bool) {
+    /// The responses that arrive in time.
+    async fn find_uncopied(&self, request: FindUncopied) -> Vec<(GroupName, Uncopied)> {
         if !self.coordinators.has_groups() {
-            return (Vec::new(), true);
+            return Vec::new();
         }
         let Ok(groups) = self.coordinators.groups_topic().await else {
-            return (Vec::new(), false);
+            return Vec::new();
         };
-        let asks_all = self.node.allows(Capability::QueueExits);
         let mut requests = Vec::new();
         for at in (0..groups.entry.settings.partitions).map(Partition) {
-            if asks_all || matches!(groups.leading(at), Ok(Some(_))) {
-                let response = self.coordinators.request_at(&groups, at, request.clone());
-                requests.push(timeout(STALL_TIMEOUT, response));
-            }
+            let response = self.coordinators.request_at(&groups, at, request.clone());
+            requests.push(timeout(STALL_TIMEOUT, response));
         }
         let responses = join_all(requests).await;
-        let is_complete = responses.iter().all(|it| matches!(it, Ok(Ok(_))));
         let found = responses.into_iter().flatten().flatten().flatten();
-        (found.collect(), is_complete)
+        found.collect()
     }
 
     /// Waits until no queue has an uncopied letter in the extent. A coordinator that is down cannot prevent a
@@ -145,7 +138,7 @@ impl Topics {
         };
         let mut wait = CopyWait::new();
         loop {
-            let (queues, _) = self.find_uncopied(request.clone()).await;
+            let queues = self.find_uncopied(request.clone()).await;
             let refusals = queues.into_iter().filter_map(|(name, uncopied)| {
                 let refusal = uncopied.check(&name).err()?;
                 Some((name, refusal))
@@ -171,7 +164,7 @@ impl Topics {
             extent: Extent::Topic(topic),
             drains: false,
         };
-        let (queues, _) = self.find_uncopied(request).await;
+        let queues = self.find_uncopied(request).await;
         let queues = Vec::from_iter(queues.into_iter().map(|(name, _)| name));
         if queues.is_empty() {
             return Ok(());
@@ -188,9 +181,6 @@ impl Topics {
     /// Tells queues how many of a topic's messages they have not seen. A failure only makes their counts inexact.
     #[boxed]
     pub(crate) async fn report_bounds(&self, name: &TopicName, queues: &[GroupName]) {
-        if !self.node.allows(Capability::QueueExits) {
-            return;
-        }
         let (Some(topic), Ok(partitions)) =
             (self.node.find_topic(name), self.partitions(name).await)
         else {
@@ -209,24 +199,5 @@ impl Topics {
             reports.push(self.coordinators.request(queue, report));
         }
         let _ = timeout(STALL_TIMEOUT, join_all(reports)).await;
-    }
-
-    /// The lookup by which compaction spares uncopied letters.
-    pub(crate) fn first_uncopied(self: &Arc<Self>) -> FirstUncopied {
-        let topics = Arc::downgrade(self);
-        Box::new(move |key| {
-            let topics = topics.upgrade();
-            Box::pin(async move {
-                let extent = Extent::Offsets(key.topic, key.partition, 0..u64::MAX);
-                let request = FindUncopied {
-                    topic: key.topic,
-                    extent,
-                    drains: false,
-                };
-                let (queues, is_complete) = topics?.find_uncopied(request).await;
-                let first = queues.iter().filter_map(|(_, it)| it.first).min();
-                first.or(is_complete.then_some(Offset(u64::MAX)))
-            })
-        })
     }
 }

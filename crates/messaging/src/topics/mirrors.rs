@@ -3,7 +3,7 @@
 use super::Topics;
 use super::changes::failure;
 use crate::objects::Purpose;
-use pilgrimage_core::types::{InvalidSettings, TopicConfigPatch, TopicId, TopicName, TopicPatch};
+use pilgrimage_core::types::{InvalidSettings, TopicId, TopicName, TopicPatch};
 use pilgrimage_metadata::{ApplyError, CatalogEdit, Command, Rejected, TopicChange, TopicEntry};
 use pilgrimage_node::node::{CatalogError, Topic, TopicError};
 
@@ -12,10 +12,10 @@ impl Topics {
     pub(crate) async fn create_mirror(
         &self,
         name: &TopicName,
-        patch: &TopicConfigPatch,
+        patch: &TopicPatch,
         edit: impl FnOnce(TopicId) -> CatalogEdit,
     ) -> Result<bool, TopicError> {
-        self.check_name(name)?;
+        super::changes::check_name(name)?;
         let mut change = self.creation(name, patch).await?;
         change.edit = Some(edit(change.topic));
         let reserved = self.reserve(name, &change, Purpose::New).await?;

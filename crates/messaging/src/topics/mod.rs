@@ -1,6 +1,7 @@
 //! Describes topics and their partitions.
 
 mod changes;
+pub(crate) mod growth;
 mod health;
 pub(crate) mod letters;
 mod mirrors;
@@ -10,8 +11,11 @@ pub(crate) mod sqs;
 mod trim;
 
 pub use changes::Alongside;
+pub(crate) use changes::tier_to_propose;
 pub use sqs::{MoveStatus, SqsEntry, SqsStore};
 pub(crate) use trim::Trim;
+#[cfg(test)]
+pub(crate) use trim::TrimError;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};

@@ -7,7 +7,7 @@ use super::Topics;
 use super::changes::refusal;
 use crate::objects::Purpose;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Partition, TopicConfigPatch, TopicName};
+use pilgrimage_core::types::{Partition, TopicName, TopicPatch};
 use pilgrimage_metadata::{ApplyError, Rejected, ReplicaChange, TopicChange, View};
 use pilgrimage_node::node::{Topic, TopicError};
 
@@ -18,16 +18,16 @@ impl Topics {
         View::clone(&self.node.view())
     }
 
-    /// Creates or alters a topic in `draft`.
+    /// Creates or alters a topic in `draft`, as with force.
     #[boxed]
     pub async fn try_put(
         &self,
         draft: &mut View,
         name: &TopicName,
-        patch: &TopicConfigPatch,
+        patch: &TopicPatch,
     ) -> Result<(), TopicError> {
         let after = if draft.topic(name).is_some() {
-            let rehearsal = self.alteration(name, patch).await?.rehearse(draft);
+            let rehearsal = self.forced_alteration(name, patch).await?.rehearse(draft);
             rehearsal.map_err(|it| refusal(name, it.into()))?.view
         } else {
             self.view_with(draft, name, patch).await?
@@ -48,8 +48,7 @@ impl Topics {
         if !self.node.options().auto_create_topics {
             return Err(TopicError::NotFound(name.clone()));
         }
-        self.try_put(draft, name, &TopicConfigPatch::default())
-            .await?;
+        self.try_put(draft, name, &TopicPatch::default()).await?;
         Ok(true)
     }
 
@@ -57,7 +56,7 @@ impl Topics {
     pub async fn check_creation(
         &self,
         name: &TopicName,
-        patch: &TopicConfigPatch,
+        patch: &TopicPatch,
     ) -> Result<(), TopicError> {
         let before = self.node.view();
         let after = self.view_with(&before, name, patch).await?;
@@ -95,7 +94,7 @@ impl Topics {
         }
         let (mut view, mut planned) = (View::clone(&self.node.view()), BTreeMap::new());
         for name in missing {
-            let after = (self.view_with(&view, name, &TopicConfigPatch::default())).await?;
+            let after = (self.view_with(&view, name, &TopicPatch::default())).await?;
             let objects = &self.coordinators.objects;
             objects
                 .reserve_topic(name, (&view, &after), Purpose::New)
@@ -112,9 +111,9 @@ impl Topics {
         &self,
         view: &View,
         name: &TopicName,
-        patch: &TopicConfigPatch,
+        patch: &TopicPatch,
     ) -> Result<View, TopicError> {
-        self.check_name(name)?;
+        super::changes::check_name(name)?;
         let store = self.node.store();
         match self.creation(name, patch).await?.rehearse(view) {
             Ok(_) if store.is_leader() && !store.has_room() => {
@@ -131,7 +130,7 @@ impl Topics {
     pub async fn check_alteration(
         &self,
         name: &TopicName,
-        patch: &TopicConfigPatch,
+        patch: &TopicPatch,
         moves: &[(Partition, ReplicaChange)],
     ) -> Result<BTreeMap<Partition, Rejected>, TopicError> {
         let change = TopicChange {

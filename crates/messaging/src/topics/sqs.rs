@@ -10,9 +10,7 @@ use super::Topics;
 use super::reminders::has_one_key_form;
 use crate::objects::EntryCost;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{
-    Capability, LevelTooLow, Timestamp, TimestampType, TopicId, TopicName,
-};
+use pilgrimage_core::types::{Timestamp, TimestampType, TopicId, TopicName};
 use pilgrimage_metadata::{Catalog, CatalogEntry, TopicEntry, data_keys};
 use pilgrimage_node::node::{CatalogError, Node, TopicError};
 
@@ -44,9 +42,10 @@ pub enum SqsEntry {
     Profile,
     /// The tags.
     Tags,
-    /// The latest tasks that move messages out of the queue. From cluster level 5.
+    /// The latest tasks that move messages out of the queue.
     MoveTasks,
-    /// Marks a topic that was created for the dead letters of an SQS queue, so that `CreateQueue` may own it.
+    /// Marks a topic that was created for the dead letters of an SQS queue, so that `CreateQueue` may own it. If
+    /// `DeleteQueue` has left the topic to other readers, the value is the time of that, in milliseconds.
     Unclaimed,
 }
 
@@ -139,21 +138,6 @@ impl Topics {
 }
 
 impl SqsStore<'_> {
-    /// Whether the cluster's level allows SQS.
-    pub async fn is_available(self) -> bool {
-        self.0.allows_by_now(Capability::Sqs).await
-    }
-
-    /// Refuses `what` until the cluster level allows the capability.
-    pub async fn require(self, capability: Capability, what: &str) -> Result<(), LevelTooLow> {
-        self.0.require(capability, what).await
-    }
-
-    /// Whether the cluster level allows [`Capability::SqsRedrive`].
-    pub async fn allows_redrive(self) -> bool {
-        self.0.allows_by_now(Capability::SqsRedrive).await
-    }
-
     /// Whether the cluster encrypts records at rest.
     pub fn is_encrypted(self) -> bool {
         self.0.store().catalog().get(data_keys::STATE).is_some()

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::Topics;
 use pilgrimage_core::replication::TrimmedOn;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, LeaderEpoch, Offset, Partition, TopicName};
+use pilgrimage_core::types::{GroupName, LeaderEpoch, Offset, Partition, TopicName};
 use pilgrimage_engine::queue::Extent;
 use pilgrimage_metadata::ApplyError;
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, SentMaintainError, ask};
@@ -40,10 +40,15 @@ ask!(
 pub(crate) enum TrimError {
     BeyondEnd(Offset),
     Maintain(SentMaintainError),
-    /// From cluster level 6.
     NoController,
-    /// The metadata has no disk space, and a replica would miss the trim. From cluster level 6.
+    /// The metadata has no disk space, and a replica would miss the trim.
     NoSpace,
+}
+
+impl From<MaintainError> for TrimError {
+    fn from(error: MaintainError) -> Self {
+        Self::Maintain(SentMaintainError::Typed(error))
+    }
 }
 
 impl Topics {
@@ -173,7 +178,7 @@ impl Topics {
             Err(MaintainError::NotLeader(_) | MaintainError::Closed(_)) => {
                 return Err(NotLeader::default());
             }
-            Err(error) => return Ok(Err(self.trim_failed(error))),
+            Err(error) => return Ok(Err(TrimError::from(error))),
         };
         // In-sync followers serve reads, so even a committed trim waits for them.
         let needed = match is_committed {
@@ -188,12 +193,8 @@ impl Topics {
         )
     }
 
-    fn trim_failed(&self, error: MaintainError) -> TrimError {
-        TrimError::Maintain(SentMaintainError::new(error, &self.node.store().catalog()))
-    }
-
     fn trim_unconfirmed(&self, handle: &PartitionHandle) -> TrimError {
-        self.trim_failed(MaintainError::Unconfirmed(handle.name().clone()))
+        TrimError::from(MaintainError::Unconfirmed(handle.name().clone()))
     }
 
     /// Stores the start in the metadata. False if that is impossible, but all replicas can delete the records.
@@ -204,24 +205,21 @@ impl Topics {
         start: Offset,
     ) -> Result<Result<bool, TrimError>, NotLeader> {
         let key = PartitionKey::of(handle);
-        let refusal = match self.node.allows_by_now(Capability::FinalTrims).await {
-            false => self.trim_failed(MaintainError::ReplicaAway(handle.name().clone())),
-            true => match self.node.commit_start(key, epoch, start).await {
-                Ok(true) => return Ok(Ok(true)),
-                Ok(false) | Err(ApplyError::Closed(_)) => return Err(NotLeader::default()),
-                // The trim may be what frees that disk.
-                Err(ApplyError::NoSpace) => TrimError::NoSpace,
-                Err(ApplyError::NoLeader) => return Ok(Err(TrimError::NoController)),
-                Err(_) => return Ok(Err(self.trim_unconfirmed(handle))),
-            },
-        };
+        match self.node.commit_start(key, epoch, start).await {
+            Ok(true) => return Ok(Ok(true)),
+            Ok(false) | Err(ApplyError::Closed(_)) => return Err(NotLeader::default()),
+            // The trim may be what frees that disk.
+            Err(ApplyError::NoSpace) => {}
+            Err(ApplyError::NoLeader) => return Ok(Err(TrimError::NoController)),
+            Err(_) => return Ok(Err(self.trim_unconfirmed(handle))),
+        }
         let view = self.node.view();
         let record = view.partition(key.topic, key.partition);
         let record = record.ok_or_else(NotLeader::default)?;
         let mut replicas = record.replicas.iter();
         Ok(match replicas.all(|it| record.isr.contains(&it.node)) {
             true => Ok(false),
-            false => Err(refusal),
+            false => Err(TrimError::NoSpace),
         })
     }
 }

@@ -15,7 +15,7 @@ use crate::{GroupError, Once, ProduceError};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Acks, Partition, Timestamp, TopicName, limits};
 use pilgrimage_node::coordinator::TransactionAppend;
-use pilgrimage_node::node::{Topic, TopicError};
+use pilgrimage_node::node::{Claim, Topic, TopicError};
 use pilgrimage_node::partition::AppendError;
 
 /// What the batches of a transaction are built from.
@@ -27,6 +27,7 @@ pub(super) struct Draft<'a> {
     pub(super) now: Timestamp,
     /// The partition of the coordinator that decides.
     pub(super) decider: Partition,
+    pub(super) claim: Claim,
 }
 
 impl Transactions {
@@ -72,6 +73,7 @@ impl Transactions {
             storing,
             now,
             decider,
+            claim,
         } = draft;
         let (mut batches, mut spread) = (Vec::new(), Vec::new());
         for (name, (indexes, records)) in topics {
@@ -95,7 +97,7 @@ impl Transactions {
             for (partition, batch, _) in built.map_err(|error| error.in_request(indexes))? {
                 match planned.contains_key(*name) {
                     true => check_first_append(&topic, partition, Acks::All)?,
-                    false => self.check_takes(&topic, partition).await?,
+                    false => self.check_takes(&topic, partition, claim).await?,
                 }
                 batches.push((topic.entry.id, partition, batch));
             }
@@ -129,6 +131,7 @@ impl Transactions {
         &self,
         topic: &Arc<Topic>,
         partition: Partition,
+        claim: Claim,
     ) -> Result<(), GroupError> {
         self.node.site(topic, partition).await?;
         let record = topic.place(partition).map_err(TopicError::from)?;
@@ -154,6 +157,9 @@ impl Transactions {
                 },
             )));
         }
-        Ok(())
+        Ok(self
+            .writer
+            .check_space_at_leader(topic, partition, claim)
+            .await?)
     }
 }

@@ -38,7 +38,7 @@ use pilgrimage_core::record::{Record, TraceContext};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
 use pilgrimage_engine::queue::{Action, Token};
-use pilgrimage_node::node::Node;
+use pilgrimage_node::node::{Claim, Node};
 
 /// Messages of a queue that a transaction finishes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -146,8 +146,13 @@ impl Transactions {
         encode: bool,
         storing: Storing<'_>,
     ) -> Result<Transacted, GroupError> {
+        let claim = match &request.messages {
+            Some(messages) if !messages.actions.is_empty() => Claim::Finishing,
+            Some(_) | None => Claim::NewWork,
+        };
         if !request.records.is_empty() {
-            self.writer.check_space().map_err(GroupError::Produce)?;
+            self.writer.check_space_anywhere(claim)?;
+            self.writer.check_memory()?;
         }
         let (name, now) = (Name::of(request)?, self.node.now());
         let topics = by_topic(request)?;
@@ -165,6 +170,7 @@ impl Transactions {
             storing,
             now,
             decider,
+            claim,
         };
         let decided = self
             .reach_decision(&name.coordinator, judge, draft, refusal)

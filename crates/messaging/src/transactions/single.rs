@@ -12,6 +12,7 @@ use pilgrimage_api::v1::Addressed;
 use pilgrimage_core::record::Fingerprint;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Partition, TopicName};
+use pilgrimage_node::node::Claim;
 
 impl Transactions {
     /// A transaction of checked records, for the coordinator `decides`. The topic is not created.
@@ -41,6 +42,7 @@ impl Transactions {
             storing: Storing::default(),
             now: self.node.now(),
             decider: decides,
+            claim: Claim::NewWork,
         };
         self.draft(id, draft).await
     }

@@ -8,7 +8,7 @@ use super::batching::Spread;
 use super::rehearse::{check_expects_empty, check_first_append};
 use super::retry_check::RetryCheck;
 use super::{Once, Produce, Writer, owned, validate};
-use crate::{ProduceError, short_delays};
+use crate::ProduceError;
 use pilgrimage_core::record::{
     Batch, Codec, Fingerprint, Key, hash_key, largest_compressed_in, partition_for_key,
 };
@@ -16,7 +16,7 @@ use pilgrimage_core::tasks::{boxed, bulk};
 use pilgrimage_core::types::{
     Compression, Partition, Timestamp, TopicName, TopicPartition, TopicSettings, limits,
 };
-use pilgrimage_node::node::{Topic, TopicError};
+use pilgrimage_node::node::{Claim, Topic, TopicError};
 use pilgrimage_node::partition::{AppendError, AppendRequest, Appended, SequenceError};
 
 impl Writer {
@@ -58,7 +58,7 @@ impl Writer {
         how: &Produce,
         compress: bool,
     ) -> Result<Vec<(Partition, Appended)>, ProduceError> {
-        self.check_space_anywhere()?;
+        self.check_space_anywhere(Claim::NewWork)?;
         let name = topic;
         let (acks, expected) = (how.acks, how.expected);
         let once = &how.once;
@@ -140,19 +140,10 @@ impl Writer {
             let turn = self.reads.decompression.take(largest).await;
             let prepare = move || {
                 let _turn = turn;
-                short_delays::watch_blocking(|| {
-                    prepared(batches, found.as_deref(), &settings, key, now, compress)
-                })
+                prepared(batches, found.as_deref(), &settings, key, now, compress)
             };
-            match bulk::spawn(prepare).await {
-                Ok((batches, has_short_delay)) => {
-                    if has_short_delay {
-                        short_delays::report();
-                    }
-                    batches?
-                }
-                Err(_) => return Err(TopicError::Closing.into()),
-            }
+            let done = bulk::spawn(prepare).await;
+            done.map_err(|_| TopicError::Closing)??
         };
         // The key stands in the batch, too. One that the log refuses takes those with it that share its write.
         if batches

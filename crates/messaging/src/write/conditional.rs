@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::batching::{self, Spread};
 use super::validate::RecordLimit;
-use super::{Once, Placed, Writer, owned};
+use super::{Once, Placed, Writer};
 use crate::ProduceError;
 use pilgrimage_core::record::{Batch, Record};
-use pilgrimage_core::types::{Acks, Capability, Offset, Partition, limits};
+use pilgrimage_core::types::{Acks, Offset, Partition, limits};
 use pilgrimage_node::node::Topic;
 use pilgrimage_node::node::rpc::{NotLeader, PartitionKey, ask, bare};
 use pilgrimage_node::partition::{
@@ -63,27 +63,19 @@ impl Writer {
         let Some((_, batch, _)) = batching::batches(topic, &records, now, &marking)?.pop() else {
             return Ok(None);
         };
-        let appended = if !self.node.allows(Capability::KeyConditions) {
-            let request = AppendRequest {
-                batches: vec![owned(batch)],
-                expected: Some(since),
-            };
-            self.append(topic, partition, request, Acks::All).await?
-        } else {
-            let batch = &Bytes::from(batch);
-            let appended = self.node.at_leader(
-                topic,
-                partition,
-                |partition| AppendIfUnchanged { partition, since },
-                std::slice::from_ref(batch),
-                |handle| async move {
-                    self.append_if_unchanged_here(&handle, since, batch)
-                        .await
-                        .map(bare)
-                },
-            );
-            appended.await?.0?
-        };
+        let batch = &Bytes::from(batch);
+        let appended = self.node.at_leader(
+            topic,
+            partition,
+            |partition| AppendIfUnchanged { partition, since },
+            std::slice::from_ref(batch),
+            |handle| async move {
+                self.append_if_unchanged_here(&handle, since, batch)
+                    .await
+                    .map(bare)
+            },
+        );
+        let appended = appended.await?.0?;
         let times = (records[0].1.timestamp, now);
         Ok(appended.first().map(|it| {
             (

@@ -6,7 +6,7 @@ use super::validate::RecordLimit;
 use super::{Once, Writer, batching, owned};
 use crate::ProduceError;
 use pilgrimage_core::record::Record;
-use pilgrimage_core::types::{Acks, Partition, TopicName};
+use pilgrimage_core::types::{Partition, TopicName};
 use pilgrimage_node::partition::AppendRequest;
 
 impl Writer {
@@ -32,8 +32,6 @@ impl Writer {
             let expected = None;
             (partition, AppendRequest { batches, expected })
         });
-        self.append_all(&topic, requests.collect(), Acks::All)
-            .await
-            .map(drop)
+        self.append_finishing(&topic, requests.collect()).await
     }
 }

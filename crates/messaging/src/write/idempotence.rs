@@ -68,7 +68,6 @@ pub(crate) struct Marking {
 
 impl Once {
     /// The same in the name space of one principal.
-    #[doc(hidden)]
     pub fn within(self, scope: Scope<'_>) -> Self {
         match self {
             Self::No => Self::No,

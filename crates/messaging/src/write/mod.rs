@@ -3,7 +3,9 @@
 pub(crate) mod batching;
 mod client_batches;
 pub(super) mod conditional;
+pub(super) mod copies;
 mod each_once;
+mod finishing;
 pub(super) mod forward;
 mod idempotence;
 pub(super) mod peer;
@@ -11,6 +13,7 @@ pub(super) mod rehearse;
 pub(super) mod retry_check;
 mod retry_lookup;
 pub(super) mod sifting;
+mod space;
 mod sqs;
 mod staged;
 mod streamed;
@@ -23,7 +26,6 @@ pub use staged::{Fate, Settled, Staged};
 pub use streamed::RecordList;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -39,16 +41,14 @@ use super::ProduceError;
 use super::enforcement::{Checked, missing_key};
 use crate::budget::{ReadBudget, UNAWAITED_BYTES};
 use crate::enforcement::Enforcement;
-use crate::objects::nearly_reached;
 use crate::topics::Topics;
-use pilgrimage_core::record::{Batch, Header, Mark, Record, TransactionTag};
+use pilgrimage_core::record::{Batch, Record};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::memory::Pressure;
 use pilgrimage_core::types::{
     Acks, Offset, Partition, Timestamp, TimestampType, TopicName, TopicPatch,
 };
 use pilgrimage_node::node::rpc::{Append, NotLeader};
-use pilgrimage_node::node::{Node, RouteError, Topic, TopicError, name_of};
+use pilgrimage_node::node::{Claim, Node, RouteError, Topic, TopicError};
 use pilgrimage_node::partition::{
     AppendError, AppendRequest, Appended, Enqueued, PartitionHandle, Reservation,
 };
@@ -110,6 +110,7 @@ pub struct Writer {
     enforcement: Arc<Enforcement>,
     pub(crate) passing: Passing,
     reads: ReadBudget,
+    probed: space::Probed,
 }
 
 impl Writer {
@@ -127,6 +128,7 @@ impl Writer {
             enforcement: enforcement.clone(),
             passing: Passing::new(node.memory()),
             reads: reads.clone(),
+            probed: space::Probed::default(),
         })
     }
 
@@ -134,15 +136,20 @@ impl Writer {
     pub async fn produce_once(
         &self,
         topic: &TopicName,
-        mut records: Vec<(Option<Partition>, Record)>,
+        records: Vec<(Option<Partition>, Record)>,
         how: &Produce,
     ) -> Result<Produced, ProduceError> {
-        records.iter_mut().for_each(|it| it.1.make_well_formed());
-        let checked = self
-            .enforcement
-            .check_records(topic, records, false)
-            .await?;
+        let checked = self.check_well_formed(topic, records).await?;
         self.produce_checked(topic, checked, how, None).await
+    }
+
+    async fn check_well_formed(
+        &self,
+        topic: &TopicName,
+        mut records: Vec<(Option<Partition>, Record)>,
+    ) -> Result<Checked, ProduceError> {
+        records.iter_mut().for_each(|it| it.1.make_well_formed());
+        self.enforcement.check_records(topic, records, false).await
     }
 
     /// Appends records after the schema check; `limit` replaces that of an existing topic.
@@ -174,7 +181,9 @@ impl Writer {
             marking,
             retry,
             now,
-        } = self.prepare(topic, &mut checked, how, limit).await?;
+        } = self
+            .prepare(topic, &mut checked, how, limit, Claim::NewWork)
+            .await?;
         let (records, key) = (checked.records, marking.extension.key.as_ref());
         let mut single = batching::single(&topic, &records, now, &marking)?;
         let mut built = match single {
@@ -242,13 +251,14 @@ impl Writer {
         checked: &mut Checked,
         how: &Produce,
         limit: Option<RecordLimit>,
+        claim: Claim,
     ) -> Result<Prepared, ProduceError> {
         let retry = RetryCheck::new(checked.refusal.take(), how.once != Once::No, how.acks)?;
         let (records, fingerprint) = (&checked.records, checked.fingerprint);
         how.once.check()?;
         how.once
             .check_named(records.iter().map(|(named, _)| *named))?;
-        self.check_space_anywhere()?;
+        self.check_space_anywhere(claim)?;
         let known = self.node.known_topic(topic).await?;
         if known.is_none() {
             self.check_first_write(topic, records, how).await?;
@@ -292,7 +302,7 @@ impl Writer {
         records: &[(Option<Partition>, Record)],
     ) -> Result<(), ProduceError> {
         if self.node.find_topic(topic).is_none() {
-            match self.topics.put_any_topic(topic, &settings.into()).await {
+            match self.topics.put_any_topic(topic, &settings).await {
                 Ok(_) | Err(TopicError::Exists(_)) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -394,7 +404,8 @@ impl Writer {
                 .await?);
         }
         // Boxed, like the other rare branches: the future of every request is as large as its largest branch.
-        self.append_routed(topic, partition, request, acks).await
+        self.append_routed(topic, partition, request, acks, Claim::NewWork)
+            .await
     }
 
     /// Waits for the partition's leader, and forwards to it unless it is this node.
@@ -405,6 +416,7 @@ impl Writer {
         partition: Partition,
         request: AppendRequest,
         acks: Acks,
+        claim: Claim,
     ) -> Result<Vec<Appended>, AppendFailed> {
         let AppendRequest { batches, expected } = request;
         let lengths: Vec<u32> = batches.iter().map(|batch| batch.len() as u32).collect();
@@ -417,6 +429,7 @@ impl Writer {
                 acks,
                 expected,
                 lengths: lengths.clone(),
+                claim: self.forwarded(claim),
             },
             &batches,
             |handle| {
@@ -425,7 +438,7 @@ impl Writer {
                 async move {
                     let request = AppendRequest { batches, expected };
                     Ok((
-                        self.append_here(&handle, request, acks).await?,
+                        self.append_here(&handle, request, acks, claim).await?,
                         Bytes::new(),
                     ))
                 }
@@ -440,6 +453,7 @@ impl Writer {
         handle: &PartitionHandle,
         request: AppendRequest,
         acks: Acks,
+        claim: Claim,
     ) -> Result<Result<Vec<Appended>, AppendError>, NotLeader> {
         let not_leader = || NotLeader {
             leader: None,
@@ -450,7 +464,7 @@ impl Writer {
             Err(error) => return Ok(Err(error)),
         };
         match self
-            .append_reserved(handle, reservation, request, acks)
+            .append_claiming(handle, reservation, request, acks, claim)
             .await
         {
             Err(AppendError::NotLeader { .. }) => Err(not_leader()),
@@ -465,15 +479,28 @@ impl Writer {
         request: AppendRequest,
         acks: Acks,
     ) -> Result<Vec<Appended>, AppendError> {
+        self.append_claiming(handle, reservation, request, acks, Claim::NewWork)
+            .await
+    }
+
+    async fn append_claiming(
+        &self,
+        handle: &PartitionHandle,
+        reservation: Reservation<'_>,
+        request: AppendRequest,
+        acks: Acks,
+        claim: Claim,
+    ) -> Result<Vec<Appended>, AppendError> {
+        self.check_room(handle, &request, claim)?;
         if acks == Acks::None
             && self.reads.is_counted()
             && UNAWAITED_BYTES < request.batches.iter().map(BytesMut::len).sum()
         {
-            let enqueued = self.enqueue_reserved(handle, reservation, request, Acks::Leader)?;
+            let enqueued = self.enqueue_admitted(reservation, request, Acks::Leader)?;
             let _ = enqueued.wait(handle.name()).await;
             return Ok(Vec::new());
         }
-        let enqueued = self.enqueue_reserved(handle, reservation, request, acks)?;
+        let enqueued = self.enqueue_admitted(reservation, request, acks)?;
         match acks {
             Acks::None => Ok(Vec::new()),
             Acks::All | Acks::Leader => self.acknowledged(handle, enqueued).await,
@@ -487,37 +514,8 @@ impl Writer {
         request: AppendRequest,
         acks: Acks,
     ) -> Result<Enqueued, AppendError> {
-        self.check_room(handle, &request)?;
+        self.check_room(handle, &request, Claim::NewWork)?;
         self.enqueue_admitted(reservation, request, acks)
-    }
-
-    /// Refuses a request for which the disk or the memory is too full.
-    fn check_room(
-        &self,
-        handle: &PartitionHandle,
-        request: &AppendRequest,
-    ) -> Result<(), AppendError> {
-        // Readers of the other partitions wait for the rest of a transaction, and it was accepted when
-        // there was room.
-        let is_part = |batch: &BytesMut| {
-            let mark = Header::parse(batch).and_then(|header| Mark::of(&header, batch));
-            matches!(mark, Ok(Some(mark)) if mark.part_of.is_some())
-                || TransactionTag::of(batch).is_some_and(|tag| tag.marker.is_some())
-        };
-        // A request without batches asks whether one with batches would be refused.
-        let is_exempt = || !request.batches.is_empty() && request.batches.iter().all(is_part);
-        if self.node.space().is_short() && !is_exempt() {
-            let partition = handle.name().clone();
-            return Err(AppendError::NoSpace { partition });
-        }
-        // What an admin does about a shortage of memory is still audited.
-        let is_refused =
-            self.node.pressure() == Pressure::High && !handle.name().topic.is_internal();
-        if is_refused && !is_exempt() {
-            let partition = handle.name().clone();
-            return Err(AppendError::MemoryPressure { partition });
-        }
-        Ok(())
     }
 
     fn enqueue_admitted(
@@ -549,27 +547,6 @@ impl Writer {
             return Err(AppendError::NotLeader { partition });
         }
         appended
-    }
-
-    /// Refuses what no node could take. Where there are others, those say it that lead.
-    fn check_space_anywhere(&self) -> Result<(), ProduceError> {
-        match self.check_space() {
-            Err(_) if 1 < self.node.view().nodes().len() => Ok(()),
-            checked => checked,
-        }
-    }
-
-    /// Fails if the disk or the memory is too full for records.
-    pub fn check_space(&self) -> Result<(), ProduceError> {
-        if self.node.space().is_short() {
-            let free = self.node.space().free.load(Ordering::Relaxed);
-            return Err(ProduceError::DiskFull { free });
-        }
-        if self.node.pressure() == Pressure::High {
-            let name = name_of(&self.node.view(), self.node.id());
-            return Err(TopicError::MemoryPressure(nearly_reached(&name)).into());
-        }
-        Ok(())
     }
 }
 

@@ -4,15 +4,14 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures_util::future::join_all;
 use hyper::body::Incoming;
 use tokio::sync::mpsc;
 
 use super::Writer;
 use crate::budget::{Budget, Share};
 use pilgrimage_cluster::Body;
-use pilgrimage_core::types::{Acks, limits};
-use pilgrimage_node::node::rpc::{Append, Appends, Ask, bare, body, serve_append_stream};
+use pilgrimage_core::types::limits;
+use pilgrimage_node::node::rpc::{Append, Ask, bare, body, serve_append_stream};
 use pilgrimage_node::partition::{AppendError, AppendRequest};
 
 /// How long a node that is turned away for want of room waits until it hears of it and asks again.
@@ -75,31 +74,10 @@ impl Writer {
                     batches,
                     expected: ask.expected,
                 };
-                self.append_here(&handle, request, ask.acks).await
+                self.append_here(&handle, request, ask.acks, ask.claim)
+                    .await
             }
         })
-    }
-
-    /// Serves [`Appends`].
-    pub(crate) async fn serve_appends(
-        &self,
-        Appends { key, lengths }: Appends,
-        mut bytes: Bytes,
-    ) -> (<Appends as Ask>::Answer, Bytes) {
-        let each = lengths.into_iter().map(|lengths| {
-            let length: usize = lengths.iter().map(|length| *length as usize).sum();
-            // Fewer than they say are refused with the append that lacks them.
-            let batches = bytes.split_to(length.min(bytes.len()));
-            let ask = Append {
-                key,
-                acks: Acks::All,
-                expected: None,
-                lengths,
-            };
-            async move { self.serve_append(ask, batches).await.0 }
-        });
-        let each: Vec<_> = each.collect();
-        bare(join_all(each).await)
     }
 }
 

@@ -15,7 +15,7 @@ use crate::enforcement::Checked;
 use pilgrimage_core::record::Key;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Acks, Offset, Outcome, Partition, Timestamp, TopicName};
-use pilgrimage_node::node::{RouteError, Topic};
+use pilgrimage_node::node::{Claim, RouteError, Topic};
 use pilgrimage_node::partition::{ASKS, AppendError, AppendRequest, Appended};
 
 /// Valid records in batches for their partitions. None of them is appended yet.
@@ -105,7 +105,9 @@ impl Writer {
             marking,
             retry,
             now,
-        } = self.prepare(topic, checked, how, None).await?;
+        } = self
+            .prepare(topic, checked, how, None, Claim::NewWork)
+            .await?;
         let batches = batching::batches(&topic, &checked.records, now, &marking)?;
         if how.expected.is_some() && 1 < batches.len() {
             return Err(ProduceError::ExpectedSpansPartitions);
@@ -255,7 +257,7 @@ impl Writer {
         for (target, request) in targets.iter().zip(&requests) {
             reserved.push(match target.topic.leading(target.partition) {
                 Ok(Some(handle)) => {
-                    self.check_room(handle, request)?;
+                    self.check_room(handle, request, Claim::NewWork)?;
                     handle.reserve(request)?.map(|it| (handle, it))
                 }
                 _ => None,
@@ -270,7 +272,13 @@ impl Writer {
                     appended.map_err(AppendFailed::from)
                 })
             }
-            None => Either::Right(self.append_routed(&it.topic, it.partition, request, acks)),
+            None => Either::Right(self.append_routed(
+                &it.topic,
+                it.partition,
+                request,
+                acks,
+                Claim::NewWork,
+            )),
         });
         Ok(appends.collect())
     }

@@ -20,10 +20,10 @@ use super::retry_lookup::known_since;
 use super::streamed_leader::{self, Answer, Ending, Listed, Outcomes, Word};
 use super::{AppendFailed, Placed, Produced, Writer, outcome};
 use crate::ProduceError;
-use crate::error::released;
 use pilgrimage_cluster::Lane;
 use pilgrimage_core::record::{BatchBuilder, Fingerprint, HEADER_LEN, Record};
 use pilgrimage_core::types::{NodeId, Partition, Timestamp, TopicName, limits};
+use pilgrimage_node::node::Claim;
 use pilgrimage_node::node::rpc::{AskError, Messages, body, frame};
 use pilgrimage_node::node::{self, Topic, TopicError};
 use pilgrimage_node::partition::AppendError;
@@ -251,17 +251,8 @@ impl RecordList {
     /// Adds a record, and the partition that it names. Waits while a leader takes no more.
     ///
     /// # Errors
-    /// See [`ProduceError`](released::ProduceError): nothing is appended, and the list is of no more use.
+    /// See [`ProduceError`]: nothing is appended, and the list is of no more use.
     pub async fn push(
-        &mut self,
-        addressed: &(Option<Partition>, Record),
-    ) -> Result<(), released::ProduceError> {
-        Ok(self.add_record(addressed).await?)
-    }
-
-    /// As [`push`](Self::push), with the internal error.
-    #[doc(hidden)]
-    pub async fn add_record(
         &mut self,
         addressed: &(Option<Partition>, Record),
     ) -> Result<(), ProduceError> {
@@ -350,14 +341,8 @@ impl RecordList {
     /// begun.
     ///
     /// # Errors
-    /// See [`ProduceError`](released::ProduceError).
-    pub async fn finish(self, how: &Produce) -> Result<Produced, released::ProduceError> {
-        Ok(self.produce(how).await?)
-    }
-
-    /// As [`finish`](Self::finish), with the internal error.
-    #[doc(hidden)]
-    pub async fn produce(mut self, how: &Produce) -> Result<Produced, ProduceError> {
+    /// See [`ProduceError`].
+    pub async fn finish(mut self, how: &Produce) -> Result<Produced, ProduceError> {
         let marking = self.checked(how)?;
         let (writer, key) = (self.writer.clone(), marking.extension.key.as_ref());
         writer.check_key(&self.topic, key).await?;
@@ -397,7 +382,7 @@ impl RecordList {
     fn checked(&mut self, how: &Produce) -> Result<Marking, ProduceError> {
         how.once.check()?;
         how.once.check_named(self.named.iter().copied())?;
-        self.writer.check_space_anywhere()?;
+        self.writer.check_space_anywhere(Claim::NewWork)?;
         if how.expected.is_some() && 1 < self.parts.len() {
             return Err(ProduceError::ExpectedSpansPartitions);
         }

@@ -1,7 +1,7 @@
 //! Record validation. Every write path (records, batches, streamed lists, transactions) calls this module
 //! before it appends anything.
 
-use crate::{ProduceError, RecordRefusal, short_delays};
+use crate::{ProduceError, RecordRefusal};
 use pilgrimage_core::record::{Batch, InvalidRecord, Record, RedrivenCopy};
 use pilgrimage_core::types::{Partition, Timestamp, TopicName, TopicSettings};
 use pilgrimage_node::node::{Topic, UnknownPartition};
@@ -62,13 +62,12 @@ pub(super) fn batch(
     now: Timestamp,
 ) -> Result<Batch, ProduceError> {
     let admitted = batch.admit(settings, now, |record| {
-        let mut is_marked = false;
-        for (name, value) in record.headers() {
-            short_delays::inspect(name, value);
-            is_marked |= RedrivenCopy::is_header(name);
-        }
+        let is_marked = record
+            .headers()
+            .any(|(name, _)| RedrivenCopy::is_header(name));
         match topic.filter(|_| is_marked) {
-            Some(topic) => Ok(no_copy(topic, &record.to_stored().record)?),
+            Some(topic) => no_copy(topic, &record.to_stored().record)
+                .map_err(|_| InvalidRecord::MarkedAsRedriven),
             None => Ok(()),
         }
     });
@@ -105,17 +104,11 @@ fn content(
     now: Timestamp,
     limit: Option<RecordLimit>,
 ) -> Result<(), InvalidRecord> {
-    if let Some(limit) = limit {
-        let max_bytes = match limit {
-            RecordLimit::Bytes(bytes) => bytes,
-            RecordLimit::FromQueue => u32::MAX,
-        };
-        record.check_with_any_headers(max_bytes)?;
-        return record.check_readable_due(settings, now);
-    }
-    record.check(settings.max_record_bytes)?;
-    for (name, value) in &record.headers {
-        short_delays::inspect(name, value);
+    match limit {
+        Some(RecordLimit::Bytes(bytes)) => record.check_with_any_headers(bytes)?,
+        // A copy has no delay.
+        Some(RecordLimit::FromQueue) => return record.check_with_any_headers(u32::MAX),
+        None => record.check(settings.max_record_bytes)?,
     }
     record.check_due(settings, now)
 }

@@ -10,7 +10,6 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::VoteResponse;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use uuid::Uuid;
 
 use super::wire::Candidacy;
 use super::{HandleError, RaftRpc, Types, decode, encode};
@@ -37,9 +36,7 @@ impl Elections {
 
     /// Returns when the timer expires.
     fn observe(&self, seen: Observation) -> Option<Instant> {
-        let (now_ms, random) = (millis(self.origin.elapsed()), || {
-            Uuid::new_v4().as_u64_pair().1
-        });
+        let (now_ms, random) = (millis(self.origin.elapsed()), rand::random);
         self.timer
             .send_modify(|timer| timer.observe(seen, now_ms, random));
         let expires_ms = self.timer.borrow().expires_at()?;

@@ -92,17 +92,16 @@ pub(super) enum Proposal {
         id: Uuid,
         command: Command,
         cleanup: CleanupPatch,
-        /// Empty below cluster level 3.
         #[serde(default, skip_serializing_if = "TierPatch::is_empty")]
         tier: Box<TierPatch>,
     },
-    /// Several changes of one topic, all or none. Needs cluster level 6.
+    /// Several changes of one topic, all or none.
     #[serde(rename = "topic-change/1")]
     TopicChange { id: Uuid, change: Box<TopicChange> },
-    /// A change of a partition's pointer into the object store. Needs cluster level 3.
+    /// A change of a partition's pointer into the object store.
     #[serde(rename = "tier/1")]
     Tier { id: Uuid, commit: Box<Commit> },
-    /// A change of the nodes that are held out, which also takes them out of their partitions. Needs cluster level 5.
+    /// A change of the nodes that are held out, which also takes them out of their partitions.
     #[serde(rename = "holds/1")]
     Holds { id: Uuid, edit: CatalogEdit },
     /// What a voter's state was when everything up to an entry had been applied (M4).

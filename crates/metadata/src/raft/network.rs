@@ -87,7 +87,6 @@ impl RaftRpc {
     ///
     /// openraft proposes fractions of the lease, but counts a late response. With its timeouts, what takes longer on a
     /// narrow link or a slow disk would be sent again and again, and a controller on a busy link would lose its quorum.
-    #[doc(hidden)]
     pub fn timeout(self, bytes: usize) -> Duration {
         let seconds = match self {
             // Its size is that of the response, which is not known.

@@ -123,7 +123,9 @@ impl State {
                 };
                 self.set_position(position, *before, changes)
             }
-            Command::RegisterProducer => Ok(Applied::ProducerRegistered { id: self.number() }),
+            Command::RegisterProducer => Ok(Applied::ProducerRegistered {
+                id: self.producer_id(),
+            }),
             Command::RegisterNode(asked) => self.register_node(asked, changes),
             Command::ActivateNode { id, incarnation } => {
                 self.activate_node(*id, *incarnation, changes)

@@ -10,6 +10,7 @@ use crate::command::{Applied, Heirs, Registration, Rejected};
 use crate::view::{Key, NodeEntry, NodeStatus, TopicEntry};
 use pilgrimage_core::placement::{self, NodeLoad};
 use pilgrimage_core::replication::control::{self, AlterAnswer, AlterPartition, Standing};
+use pilgrimage_core::replication::restore;
 use pilgrimage_core::types::{
     Capability, Incarnation, LeaderEpoch, NodeId, Offset, Partition, PartitionEpoch,
     PartitionRecord, Replica, Timestamp, TopicId, TopicSettings, limits,
@@ -95,7 +96,8 @@ impl State {
     /// The epoch in which a new partition begins: whoever has read one that is gone is told from readers of this
     /// one.
     fn new_epoch(&self) -> LeaderEpoch {
-        LeaderEpoch(self.past_epoch.0.saturating_add(1))
+        let past = self.past_epoch.max(self.view.catalog.epoch_floor());
+        LeaderEpoch(past.0.saturating_add(1))
     }
 
     /// Makes the partitions `first`, `first + 1`, ... of a topic; `added_at` is none for a new topic.
@@ -501,9 +503,12 @@ impl State {
     pub(super) fn put_partition(
         &mut self,
         key: Key,
-        record: PartitionRecord,
+        mut record: PartitionRecord,
         changes: &mut Vec<Change>,
     ) -> Arc<PartitionRecord> {
+        if let Some(before) = self.view.partition(key.0, key.1) {
+            restore::skip_to(&mut record, before, || self.view.catalog.epoch_floor());
+        }
         let record = Arc::new(record);
         self.insert_partition(key, record.clone());
         changes.push(Change::PutPartition(key, record.clone()));

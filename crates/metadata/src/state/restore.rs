@@ -30,6 +30,11 @@ impl State {
         self.put_entry((RESTORED_AT.into(), Some(backup.at.0.to_string().into())));
     }
 
+    /// The id of the producer that the present command registers. It skips with the epochs (B5).
+    pub(super) fn producer_id(&self) -> u64 {
+        self.number() + u64::from(self.view.catalog.epoch_floor().0) * COMMANDS_PER_EPOCH
+    }
+
     /// O8: forgets all nodes, and gives every partition to one that is about to register.
     fn move_all_to(&mut self, node: NodeId) {
         let generation = self.number();

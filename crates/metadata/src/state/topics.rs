@@ -87,9 +87,15 @@ impl State {
         if self.view.catalog.is_mirror(topic.id) {
             config.settings.partitions = asked;
         }
+        let whole = TopicPatch {
+            cleanup: cleanup.cleanup,
+            tombstone_retention_ms: cleanup.tombstone_retention_ms,
+            min_compaction_lag_ms: cleanup.min_compaction_lag_ms,
+            ..patch.clone()
+        };
         let TopicConfig {
             settings, cleanup, ..
-        } = config.with(&(patch.clone(), cleanup).into())?;
+        } = config.with(&whole)?;
         let tier = self.view.catalog.tier_after(topic.id, &tier, &cleanup)?;
         self.admit_partitions(asked - current)?;
         let places = self.places(&settings, asked - current)?;

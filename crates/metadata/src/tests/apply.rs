@@ -264,18 +264,14 @@ async fn positions_change_without_waking_those_who_wait_for_topics() {
 }
 
 #[tokio::test]
-async fn lists_go_on_after_the_last_name_of_a_page() {
+async fn topics_are_listed_by_name() {
     let store = Place::new().open_active().await;
     for (n, topic) in ["b", "a", "d", "c"].into_iter().enumerate() {
         store.apply(create(topic, n as u128)).await.unwrap();
     }
     let view = current(&store);
-    let rest: Vec<_> = view
-        .topics_after(&name("b"))
-        .map(|topic| topic.name.as_str())
-        .collect();
-    assert_eq!(rest, ["c", "d"]);
-    assert_eq!(view.topics().count(), 4);
+    let names = Vec::from_iter(view.topics().map(|topic| topic.name.as_str()));
+    assert_eq!(names, ["a", "b", "c", "d"]);
 }
 
 #[test]

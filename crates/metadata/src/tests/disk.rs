@@ -215,14 +215,14 @@ async fn a_database_of_a_newer_version_is_refused() {
     tamper(
         &place.path(),
         "INSERT INTO _sqlx_migrations (version, description, success, checksum, execution_time) \
-         VALUES (12, 'later', 1, x'00', 0)",
+         VALUES (13, 'later', 1, x'00', 0)",
     )
     .await;
-    let known = 11;
+    let known = 12;
     assert_eq!(
         refusal(&place.path()).await,
         format!(
-            "{} was written by a newer version: it is at schema 12, this version knows up to {known}",
+            "{} was written by a newer version: it is at schema 13, this version knows up to {known}",
             place.path().display()
         )
     );
@@ -506,7 +506,8 @@ fn a_migration_never_changes_once_it_is_there() {
             (8, 1_724_469_577),
             (9, 1_786_921_630),
             (10, 757_835_523),
-            (11, 559_985_876)
+            (11, 559_985_876),
+            (12, 3_132_201_936)
         ]
     );
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::report::origin_offsets;
 use crate::survey::{AT_ONCE, Standing, Survey, Surveyor, offsets_in};
 use crate::{Copier, Error, Mode, Patterns, Sides};
-use pilgrimage_api::v1::{MirrorMoveFields, MovedGroup, MovedGroupFields, MovedOffsetFields};
+use pilgrimage_api::v1::{MirrorMove, MovedGroup, MovedOffset};
 use pilgrimage_core::types::{Partition, TopicName};
 use pilgrimage_kafka_client::{Group, Which};
 use pilgrimage_kafka_wire::ErrorCode;
@@ -89,7 +89,7 @@ impl Handover {
         for (name, topic) in situation.topics.iter().filter(|it| it.1.is_named) {
             let is_new = topic.mirror.moved_at.is_none();
             let ends = is_new.then(|| topic.ends.clone());
-            let request = MirrorMoveFields { ends }.into();
+            let request = MirrorMove { ends };
             let mirror = client.move_mirror(&topic_name(name)?, &request).await?;
             promoted.extend(is_new.then_some(mirror));
             moved.topics.push(name.clone());
@@ -284,19 +284,16 @@ async fn commits_of(
         if !needs_offsets(group, topic, &here).map_err(Error::Refused)? {
             continue;
         }
-        let offsets = offsets.iter().map(|(index, committed)| {
-            let offset = MovedOffsetFields {
-                partition: index.cast_unsigned(),
-                offset: committed.offset.cast_unsigned(),
-                metadata: committed.metadata.clone(),
-            };
-            offset.into()
+        let offsets = offsets.iter().map(|(index, committed)| MovedOffset {
+            partition: index.cast_unsigned(),
+            offset: committed.offset.cast_unsigned(),
+            metadata: committed.metadata.clone(),
         });
-        let moved = MovedGroupFields {
+        let moved = MovedGroup {
             group: id.clone(),
             offsets: offsets.collect(),
         };
-        commits.push((topic_name(topic_id)?, moved.into()));
+        commits.push((topic_name(topic_id)?, moved));
     }
     Ok(commits)
 }

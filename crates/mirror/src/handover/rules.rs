@@ -316,7 +316,7 @@ pub(crate) fn needs_offsets(group: &Group, topic: &Involved, here: &Here) -> Res
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pilgrimage_api::v1::MirrorFields;
+    use pilgrimage_api::v1::Mirror;
 
     fn group(id: &str, offset: i64) -> Group {
         let metadata = String::new();
@@ -333,7 +333,7 @@ mod tests {
 
     /// One partition with the offsets from 2 to 9, all copied.
     fn topic() -> Involved {
-        let mirror = MirrorFields {
+        let mirror = Mirror {
             topic: "t".into(),
             id: String::new(),
             origin: Default::default(),
@@ -342,7 +342,7 @@ mod tests {
             moved_at: None,
         };
         Involved {
-            mirror: mirror.into(),
+            mirror,
             is_named: true,
             starts: vec![2],
             stable_ends: vec![10],

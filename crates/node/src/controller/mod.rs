@@ -4,7 +4,6 @@
 
 mod auto_replication;
 mod control_loop;
-mod factor_changes;
 mod failure_detector;
 mod heartbeat;
 mod leader_health;

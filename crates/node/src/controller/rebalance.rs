@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::factor_changes::FactorChanges;
 use super::failure_detector::Millis;
 use super::wiped;
 use pilgrimage_core::placement::{self, Node, Placed, Role};
@@ -30,7 +29,6 @@ pub(super) struct Balance {
     changed: Millis,
     /// Since when copies of a partition are being made.
     moving: BTreeMap<Key, Millis>,
-    factors: FactorChanges,
 }
 
 impl Balance {
@@ -131,10 +129,6 @@ impl Balance {
                 min_insync: entry.settings.min_insync_replicas.min(replication_factor),
             });
         }
-        let factors = view
-            .topics()
-            .map(|it| (it.id, it.settings.replication_factor));
-        self.factors.observe(factors, now);
         // One that is refused again and again must not keep the others from being planned.
         let mut commands = unstick(view, &placed);
         // Nor may copies that never get on, because something of them cannot be read: what takes long makes room
@@ -149,8 +143,7 @@ impl Balance {
             commands.extend(replaced);
             return commands;
         }
-        let mut moves = placement::rebalance_topics(nodes, &placed, limit, |a, b| a.0 == b.0);
-        moves.retain(|planned| !self.factors.is_recent(planned.key.0, now));
+        let moves = placement::rebalance_topics(nodes, &placed, limit, |a, b| a.0 == b.0);
         commands.extend(moves.into_iter().filter_map(|planned| {
             let (topic, partition) = planned.key;
             Some(Command::Reassign {

@@ -7,7 +7,6 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use super::state::{State, SubjectState};
 use pilgrimage_engine::group::pending_transactions;
-use pilgrimage_engine::queue::released;
 
 /// The shortest time between two looks.
 const TICK: Duration = Duration::from_millis(100);
@@ -69,7 +68,7 @@ impl State {
         self.open().next().is_some()
             || self.ids.has_active()
             || value.any(|it| match it {
-                SubjectState::Queue(queue) => released::inner(queue).has_chores(),
+                SubjectState::Queue(queue) => queue.has_chores(),
                 SubjectState::Group(group) => pending_transactions(group).next().is_some(),
                 SubjectState::Transaction(_) | SubjectState::Aborted(_) => false,
             })

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use uuid::Uuid;
 
 use super::Context;
 use pilgrimage_core::types::GroupName;
@@ -59,7 +58,7 @@ pub struct Announced {
 impl AnnouncementLog {
     pub(super) fn new() -> Self {
         Self {
-            end: Uuid::new_v4().as_u64_pair().0,
+            end: rand::random(),
             latest: VecDeque::new(),
             bytes: 0,
         }
@@ -109,13 +108,11 @@ impl Announcement {
 
 impl Context<'_> {
     /// Announces results once this request is committed, which also wakes their copier.
-    #[doc(hidden)]
     pub fn announce(&mut self, queue: GroupName, results: Vec<AnnouncedResult>) {
         self.announcements.push(Announcement::new(queue, results));
     }
 
     /// Tells the copier of results that a request waits for it.
-    #[doc(hidden)]
     pub fn hasten_copies(&mut self) {
         self.hastens_copies = true;
     }
@@ -129,7 +126,7 @@ mod tests {
     fn announcement(queue: &str, sizes: &[usize]) -> Announcement {
         let results = sizes.iter().map(|size| AnnouncedResult {
             at: Position {
-                topic: TopicId(Uuid::nil()),
+                topic: TopicId(uuid::Uuid::nil()),
                 partition: Partition(0),
                 offset: Offset::ZERO,
             },

@@ -1,7 +1,6 @@
 //! Runs the groups of Kafka clients: stores what they change, and holds the joins and syncs that wait.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -20,8 +19,7 @@ use pilgrimage_engine::group::{Group, raise_generation};
 #[derive(Default)]
 pub(super) struct Waiters {
     next_ticket: u64,
-    // `Context` is a released type, and stays `RefUnwindSafe`.
-    waiting: AssertUnwindSafe<BTreeMap<Ticket, oneshot::Sender<Reply>>>,
+    waiting: BTreeMap<Ticket, oneshot::Sender<Reply>>,
     /// Replies that are decided, but not yet tied to an append.
     ready: Vec<(Ticket, Reply)>,
     /// The groups whose timeouts run.
@@ -68,14 +66,13 @@ impl Waiters {
 impl Context<'_> {
     /// Runs a request on a group, which is created if the request leaves something to remember. None if the name is
     /// that of a queue.
-    #[doc(hidden)]
     pub fn classic<T>(
         &mut self,
         name: &GroupName,
         request: impl FnOnce(&mut ClassicGroup<'_>) -> T,
     ) -> Option<T> {
         let subject = Subject::Group(name.clone());
-        let mut created = None;
+        let (mut created, floor) = (None, self.least_generation());
         let group = match self.state.existing(&subject) {
             Some(SubjectState::Group(group)) => group,
             Some(
@@ -84,7 +81,7 @@ impl Context<'_> {
             None => created.insert(Box::<Group>::default()),
         };
         // B3: members from a restored backup may have read records that are lost.
-        let mut changes = raise_generation(group, self.restored_at, self.now);
+        let mut changes = raise_generation(group, floor, self.now);
         self.notifies |= !changes.is_empty();
         let mut classic = ClassicGroup::new(group, self.now);
         let response = request(&mut classic);
@@ -121,7 +118,6 @@ impl Context<'_> {
 
     /// As [`classic`](Self::classic), for a join or sync. The reply arrives once all that it shows is committed. The
     /// channel closes instead if that fails, or if this node stops coordinating the group.
-    #[doc(hidden)]
     pub fn classic_waiting(
         &mut self,
         name: &GroupName,

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use super::Subject;
 use super::announcements::Announcement;
 use super::classic::Waiters;
-use super::logged::{Logged, QueueChanges};
+use super::logged::Logged;
 use super::state::{Entry, State, SubjectState};
 use super::transaction::Transaction;
 use super::wakeups::Visits;
 use pilgrimage_core::types::{GroupName, LeaderEpoch, Timestamp};
 use pilgrimage_engine::group::Topics;
-use pilgrimage_engine::queue::{Change, ParkingBudget, Queue, released};
+use pilgrimage_engine::queue::{Change, ParkingBudget, Queue};
 use pilgrimage_metadata::View;
 
 /// The state, and the entries that one request proposes.
@@ -37,17 +37,24 @@ pub struct Context<'a> {
     /// When a backup was last restored, in milliseconds since 1970; 0 if never.
     pub restored_at: u64,
     /// The cluster level.
-    #[doc(hidden)]
     pub level: u32,
     /// The node's room for parked messages, if the request may use it.
-    #[doc(hidden)]
     pub parking: Option<ParkingBudget>,
     /// Changes whenever a coordinator loads its state. Under one id, a commit includes all earlier changes.
-    #[doc(hidden)]
     pub state_id: u64,
 }
 
 impl Context<'_> {
+    /// When a node last started again, in milliseconds since 1970; 0 if never (B5).
+    pub fn started_at(&self) -> u64 {
+        self.view.catalog.started_at()
+    }
+
+    /// The generation below which a group's members may have read records that are lost (B3, B5).
+    pub fn least_generation(&self) -> u64 {
+        self.restored_at.max(self.view.catalog.outage_ended_at())
+    }
+
     /// The state of a subject.
     pub fn get(&mut self, subject: &Subject) -> Option<&mut SubjectState> {
         self.state.existing(subject)
@@ -65,21 +72,19 @@ impl Context<'_> {
     }
 
     /// The engine's queue of this name, which from now on is charged to the node's budget.
-    #[doc(hidden)]
     pub fn queue(&mut self, name: &GroupName) -> Option<&mut Queue> {
         let queue = self.state.existing_queue(&Subject::Group(name.clone()))?;
         self.visits.add(name);
         if let Some(budget) = &self.parking {
-            queue.allow_parking(budget, self.level);
+            queue.allow_parking(budget);
         }
         Some(queue)
     }
 
     /// The engine's queues here.
-    #[doc(hidden)]
     pub fn queues(&self) -> impl Iterator<Item = (&GroupName, &Queue)> {
         self.groups().filter_map(|(name, value)| match value {
-            SubjectState::Queue(queue) => Some((name, released::inner(queue))),
+            SubjectState::Queue(queue) => Some((name, &**queue)),
             SubjectState::Group(_) | SubjectState::Transaction(_) | SubjectState::Aborted(_) => {
                 None
             }
@@ -87,21 +92,19 @@ impl Context<'_> {
     }
 
     /// As [`write`](Self::write), for the engine's changes of a queue.
-    #[doc(hidden)]
     pub fn write_queue(&mut self, name: GroupName, changes: Vec<Change>) {
         if !changes.is_empty() {
-            let record = Logged::Queue(QueueChanges { queue: changes });
+            let record = Logged::Entry(Entry::Queue(changes));
             self.entries.push((Subject::Group(name), record));
         }
     }
 
     /// Has a queue forget the older half of how its messages ended.
-    #[doc(hidden)]
     pub fn halve_outcomes(&mut self, name: GroupName) {
         let subject = Subject::Group(name);
         if let Some(queue) = self.state.queue(&subject) {
             queue.halve_outcomes();
-            let checkpoint = SubjectState::Queue(released::wrap(queue.stored()));
+            let checkpoint = SubjectState::Queue(Box::new(queue.stored()));
             self.write(subject, Entry::Whole(checkpoint));
         }
     }
@@ -112,7 +115,6 @@ impl Context<'_> {
     }
 
     /// The same for a range of keys.
-    #[doc(hidden)]
     pub fn unfinished_in(
         &self,
         keys: Range<u128>,
@@ -153,14 +155,12 @@ impl Context<'_> {
     }
 
     /// Whether the request has proposed an entry.
-    #[doc(hidden)]
     pub fn changes(&self) -> bool {
         !self.entries.is_empty()
     }
 
     /// Lets the response go out before a commit, and the changes wait briefly for the append of a later request. The
     /// caller must not rely on them until such a request has seen the same `state_id`.
-    #[doc(hidden)]
     pub fn defer(&mut self) {
         self.defers = true;
     }

@@ -1,4 +1,4 @@
-//! Keeps the remains of deleted queues (PROTOCOL Q36). From cluster level 9.
+//! Keeps the remains of deleted queues (PROTOCOL Q36).
 //!
 //! They are stored as the queues were, but requests find no subject of that name, and a new one takes their place.
 
@@ -6,7 +6,7 @@ use super::Subject;
 use super::context::Context;
 use super::state::{Entry, State, SubjectState};
 use pilgrimage_core::types::{Capability, GroupName};
-use pilgrimage_engine::queue::{Queue, released};
+use pilgrimage_engine::queue::Queue;
 
 /// What the deleted queues of one coordinator may take, besides the latest.
 const DELETED_BYTES: usize = 512 * 1024;
@@ -14,7 +14,7 @@ const DELETED_BYTES: usize = 512 * 1024;
 impl SubjectState {
     pub(super) fn as_deleted_queue(&self) -> Option<&Queue> {
         match self {
-            Self::Queue(it) => Some(released::inner(it)).filter(|it| it.deleted_at().is_some()),
+            Self::Queue(it) => Some(&**it).filter(|it| it.deleted_at().is_some()),
             Self::Group(_) | Self::Transaction(_) | Self::Aborted(_) => None,
         }
     }
@@ -60,13 +60,15 @@ impl State {
 
 impl Context<'_> {
     /// Deletes a queue, and remembers what it has finished. No later subscription has the queue name of an earlier one.
-    #[doc(hidden)]
     pub fn delete_queue(&mut self, name: GroupName) {
         let (wall, level) = (self.wall, self.level);
-        let is_kept = Capability::DeletedQueues.level() <= level && name.subscription().is_none();
+        let is_kept = name.subscription().is_none();
         let remains = self.queue(&name).filter(|_| is_kept).and_then(|queue| {
-            queue.keep_outcomes(level);
-            queue.remains(wall)
+            queue.keep_outcomes();
+            match Capability::ImplicitQueues.level() <= level {
+                true => queue.configured_remains(&name, wall),
+                false => queue.remains(wall),
+            }
         });
         let Some(remains) = remains else {
             return self.remove(Subject::Group(name));
@@ -74,12 +76,11 @@ impl Context<'_> {
         for subject in self.state.excess_of_deleted(DELETED_BYTES) {
             self.remove(subject);
         }
-        let remains = SubjectState::Queue(released::wrap(remains));
+        let remains = SubjectState::Queue(Box::new(remains));
         self.put(Subject::Group(name), remains);
     }
 
     /// The remains of the deleted queue of this name.
-    #[doc(hidden)]
     pub fn deleted_queue(&self, name: &GroupName) -> Option<&Queue> {
         let stored = (self.state.subjects.live).get(&Subject::Group(name.clone()))?;
         stored.value.as_deleted_queue()
@@ -87,7 +88,6 @@ impl Context<'_> {
 
     /// Edits every queue, also the deleted ones. Proposes the snapshots of those that `edit` says it has changed, and
     /// returns their names.
-    #[doc(hidden)]
     pub fn edit_all_queues(&mut self, edit: impl Fn(&mut Queue) -> bool) -> Vec<GroupName> {
         let subjects = Vec::from_iter(self.state.groups().map(|it| it.0.clone()));
         let mut changed = Vec::new();
@@ -96,7 +96,7 @@ impl Context<'_> {
                 && let Some(queue) = self.state.queue(&subject)
                 && edit(queue)
             {
-                let whole = SubjectState::Queue(released::wrap(queue.stored()));
+                let whole = SubjectState::Queue(Box::new(queue.stored()));
                 changed.push(name.clone());
                 self.write(subject, Entry::Whole(whole));
             }
@@ -126,7 +126,7 @@ mod tests {
         let subjects = ["a", "b", "c"].map(|it| Subject::Group(it.parse().unwrap()));
         let mut state = State::default();
         for (subject, at) in subjects.iter().zip([30, 10, 20]) {
-            let remains = released::wrap(queue.remains(Timestamp(at)).unwrap());
+            let remains = Box::new(queue.remains(Timestamp(at)).unwrap());
             state.put(subject.clone(), SubjectState::Queue(remains));
             assert_eq!(state.existing(subject), None);
         }

@@ -7,7 +7,7 @@ use super::Subject;
 use super::announcements::AnnouncementLog;
 use super::context::Context;
 use super::wakeups::WakeupLog;
-use crate::partition::released::AppendError;
+use crate::partition::AppendError;
 
 /// Why a coordinator did not answer.
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
@@ -137,26 +137,22 @@ impl Coordinator {
     }
 
     /// The queues whose waiting consumers should ask again.
-    #[doc(hidden)]
     pub fn wakeups(&self) -> watch::Receiver<WakeupLog> {
         self.wakeups.clone()
     }
 
     /// The results of jobs that were committed last.
-    #[doc(hidden)]
     pub fn announcements(&self) -> watch::Receiver<AnnouncementLog> {
         self.announcements.clone()
     }
 
     /// Changes when a request waits for results to be copied to their topic.
-    #[doc(hidden)]
     pub fn hastened_copies(&self) -> watch::Receiver<()> {
         self.hastened_copies.clone()
     }
 
     /// Returns when there is work for its background tasks: unfinished transactions, messages that are held for
     /// one, or dead messages to copy. Also returns when the coordinator has ended. Safe to cancel.
-    #[doc(hidden)]
     pub async fn chores(&self) {
         let _ = self.chores.clone().wait_for(|has| *has).await;
     }

@@ -60,7 +60,7 @@ impl<'a> Leader<'a> {
     ) -> Self {
         Self {
             epoch,
-            state_id: uuid::Uuid::new_v4().as_u64_pair().0,
+            state_id: rand::random(),
             pipeline: Pipeline::new(replica.log.name().to_string(), end),
             waiters: Waiters::new(&state),
             alarm: Alarm::new(),
@@ -152,13 +152,11 @@ impl<'a> Leader<'a> {
     }
 
     fn append(&mut self) -> Result<(), Failed> {
-        let level = self.replica.views.borrow().catalog.level();
         self.replica.stopwatch.append_begins(Instant::now());
         let (log, wall) = (self.replica.log.clone(), self.replica.clock.now());
-        self.pipeline
-            .append(&mut self.state, level, wall, |request| {
-                async move { log.append(request, Acks::All).await }.boxed()
-            })
+        self.pipeline.append(&mut self.state, wall, |request| {
+            async move { log.append(request, Acks::All).await }.boxed()
+        })
     }
 
     fn commit(&mut self, outcome: Outcome) -> Result<(), Failed> {
@@ -215,7 +213,11 @@ impl<'a> Leader<'a> {
             return Err(Stop::SteppedDown);
         }
         if !self.pipeline.has_inflight() && std::mem::take(&mut self.is_compaction_due) {
-            let snapshots = replica.compactor.step(&replica.log, state).await;
+            let deletes_by = (replica.deletes_by)();
+            let snapshots = replica
+                .compactor
+                .step(&replica.log, state, deletes_by)
+                .await;
             self.pipeline.propose_each(snapshots);
         }
         if !self.pipeline.is_empty() {

@@ -5,28 +5,17 @@ use serde::{Deserialize, Serialize};
 use super::Subject;
 use super::state::{self, Entry, State, SubjectState};
 use pilgrimage_core::record::{Record, RecordRef};
-use pilgrimage_core::types::Capability;
 use pilgrimage_engine::group::classic::{CommitDetails, apply_details};
 use pilgrimage_engine::group::{PendingChange, apply_pending};
-use pilgrimage_engine::queue::{Change, Exits};
+use pilgrimage_engine::queue::Exits;
 
-/// What a record says of its subject. [`Entry`] is released, and cannot gain a variant.
+/// What a record says of its subject.
 #[derive(Debug)]
 pub(super) enum Logged {
     Entry(Entry),
-    Queue(QueueChanges),
-    /// From cluster level 4.
     Details(Details),
-    /// From cluster level 4.
     Pending(PendingOffsets),
-    /// From cluster level 5.
     Exits(QueueExits),
-}
-
-/// The same bytes as [`Entry::Queue`], but with the changes that came after its release.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct QueueChanges {
-    pub(super) queue: Vec<Change>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -48,7 +37,6 @@ pub(super) struct PendingOffsets {
 const DETAILS_PREFIX: &[u8] = b"{\"commit_details\":";
 const PENDING_PREFIX: &[u8] = b"{\"pending_offsets\":";
 const EXITS_PREFIX: &[u8] = b"{\"queue_exits\":";
-const QUEUE_PREFIX: &[u8] = b"{\"queue\":";
 /// Roughly the bytes of one partition's details, without the metadata.
 const DETAIL_BYTES: usize = 80;
 
@@ -63,7 +51,7 @@ impl Logged {
     pub(super) fn weight(&self) -> usize {
         let commits = match self {
             Self::Entry(entry) => return entry.weight(),
-            Self::Queue(_) | Self::Exits(_) => return 0,
+            Self::Exits(_) => return 0,
             Self::Details(details) => &details.commit_details,
             Self::Pending(record) => match &record.pending_offsets {
                 PendingChange::Added(added) => &added.offsets,
@@ -80,7 +68,6 @@ impl Logged {
         match self {
             Self::Entry(entry) => state::record(subject, entry),
             Self::Details(details) => state::record(subject, details),
-            Self::Queue(record) => state::record(subject, record),
             Self::Exits(record) => state::record(subject, record),
             Self::Pending(record) => state::record(subject, record),
         }
@@ -99,9 +86,6 @@ pub(super) fn parse(record: &RecordRef<'_>) -> Result<(Subject, Logged), String>
         false if value.starts_with(EXITS_PREFIX) => {
             serde_json::from_slice(value).map(Logged::Exits)
         }
-        false if value.starts_with(QUEUE_PREFIX) => {
-            serde_json::from_slice(value).map(Logged::Queue)
-        }
         false => serde_json::from_slice(value).map(Logged::Entry),
     };
     Ok((subject, logged.map_err(|error| error.to_string())?))
@@ -110,10 +94,7 @@ pub(super) fn parse(record: &RecordRef<'_>) -> Result<(Subject, Logged), String>
 impl State {
     /// Adds the new totals of each queue to the last of these requests that changed it, so that both are committed
     /// together.
-    pub(super) fn add_exits(&mut self, requests: &mut [Vec<(Subject, Logged)>], level: u32) {
-        if level < Capability::QueueExits.level() {
-            return;
-        }
+    pub(super) fn add_exits(&mut self, requests: &mut [Vec<(Subject, Logged)>]) {
         for entries in requests.iter_mut().rev() {
             let mut added = Vec::new();
             for (subject, _) in entries.iter() {
@@ -132,15 +113,6 @@ impl State {
             }
             entries.append(&mut added);
         }
-    }
-
-    pub(super) fn apply_queue(&mut self, subject: Subject, record: &QueueChanges, now: u64) {
-        if !self.is_stale(&subject)
-            && let Some(queue) = self.queue(&subject)
-        {
-            (record.queue.iter()).for_each(|change| queue.apply(change, now));
-        }
-        self.changed.insert(subject);
     }
 
     pub(super) fn apply_exits(&mut self, subject: Subject, record: &QueueExits) {

@@ -24,7 +24,6 @@ mod logged;
 mod lost;
 mod pipeline;
 mod redact;
-mod released;
 mod snapshots;
 mod state;
 mod stopwatch;

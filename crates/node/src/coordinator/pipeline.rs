@@ -15,7 +15,7 @@ use super::context::Context;
 use super::handle::{Lost, Respond};
 use super::logged::Logged;
 use super::state::{Entry, State};
-use crate::partition::released::AppendError;
+use crate::partition::AppendError;
 use crate::partition::{AppendRequest, Appended};
 use pilgrimage_core::record::{BatchBuilder, Codec, Producer};
 use pilgrimage_core::tuning::threshold;
@@ -191,7 +191,6 @@ impl Pipeline {
     pub(super) fn append(
         &mut self,
         state: &mut State,
-        level: u32,
         wall: Timestamp,
         begin: impl FnOnce(AppendRequest) -> BoxFuture<'static, Outcome>,
     ) -> Result<(), Failed> {
@@ -200,7 +199,7 @@ impl Pipeline {
             effects,
             ..
         } = std::mem::take(&mut self.unstable);
-        state.add_exits(&mut proposals, level);
+        state.add_exits(&mut proposals);
         let subjects = proposals.iter().flatten().map(|it| it.0.clone());
         state.changed.extend(subjects);
         let (batches, snapshots) = match encode(&proposals, wall) {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Subject;
 use super::encoded::{Encoded, Kind};
-use super::logged::{Logged, QueueChanges, parse};
+use super::logged::{Logged, parse};
 use super::lost::Stale;
 use super::subjects::Subjects;
 use super::transaction::Transaction;
@@ -17,11 +17,11 @@ use super::transactional_ids::{IdIndex, state_of};
 use pilgrimage_core::record::{Batch, Record};
 use pilgrimage_core::types::{Cutoff, Offset, Timestamp, TopicId, limits};
 use pilgrimage_engine::group::{self, Group, Topics};
-use pilgrimage_engine::queue::released::{self as queue, Queue};
+use pilgrimage_engine::queue::{self, Queue};
 use pilgrimage_storage::deduplication::DeduplicationMemory;
 
 /// The state of one subject.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SubjectState {
     /// A consumer group.
@@ -35,11 +35,24 @@ pub enum SubjectState {
     Aborted(Timestamp),
 }
 
+/// Queues are compared without what they keep only in memory, so that a replay of the log equals the live state.
+impl PartialEq for SubjectState {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Group(own), Self::Group(other)) => own == other,
+            (Self::Queue(own), Self::Queue(other)) => own.stored() == other.stored(),
+            (Self::Transaction(own), Self::Transaction(other)) => own == other,
+            (Self::Aborted(own), Self::Aborted(other)) => own == other,
+            (Self::Group(_) | Self::Queue(_) | Self::Transaction(_) | Self::Aborted(_), _) => false,
+        }
+    }
+}
+
 impl SubjectState {
     /// A copy for the log or the table, without what a queue keeps only in memory.
     pub(super) fn stored(&self) -> Self {
         match self {
-            Self::Queue(value) => Self::Queue(queue::wrap(queue::inner(value).stored())),
+            Self::Queue(value) => Self::Queue(Box::new(value.stored())),
             Self::Group(_) | Self::Transaction(_) | Self::Aborted(_) => self.clone(),
         }
     }
@@ -243,7 +256,6 @@ impl State {
                     parse(&record).map_err(|why| format!("offset {}: {why}", record.offset))?;
                 match logged {
                     Logged::Entry(entry) => self.apply(subject, entry, record.offset, now),
-                    Logged::Queue(record) => self.apply_queue(subject, &record, now),
                     Logged::Details(details) => self.apply_details(subject, &details),
                     Logged::Exits(record) => self.apply_exits(subject, &record),
                     Logged::Pending(record) => self.apply_pending(subject, &record),
@@ -314,12 +326,9 @@ impl State {
             .map(|stored| &mut stored.value)
     }
 
-    pub(super) fn queue(
-        &mut self,
-        subject: &Subject,
-    ) -> Option<&mut pilgrimage_engine::queue::Queue> {
+    pub(super) fn queue(&mut self, subject: &Subject) -> Option<&mut Queue> {
         match self.get(subject)? {
-            SubjectState::Queue(value) => Some(queue::inner_mut(value)),
+            SubjectState::Queue(value) => Some(value),
             SubjectState::Group(_) | SubjectState::Transaction(_) | SubjectState::Aborted(_) => {
                 None
             }
@@ -334,7 +343,7 @@ impl State {
         wall: Timestamp,
         deletes_by: Option<Timestamp>,
         keeps: impl Fn(TopicId) -> Option<u64>,
-    ) -> Vec<(Subject, Logged)> {
+    ) -> Vec<(Subject, Entry)> {
         let (mut entries, mut unused) = (Vec::new(), Vec::new());
         let cutoff = deletes_by.map(|counted| Cutoff::held(wall, counted));
         let deletes_by = cutoff.map(|cutoff| cutoff.ago(0));
@@ -353,21 +362,17 @@ impl State {
                     ))
                 }
                 SubjectState::Queue(queue) if queue.next_tick().is_some_and(|due| due <= now) => {
-                    let queue = queue::inner_mut(queue).tick(now, wall);
-                    if !queue.is_empty() {
-                        entries.push((subject.clone(), Logged::Queue(QueueChanges { queue })));
-                    }
-                    continue;
+                    Entry::Queue(queue.tick(now, wall))
                 }
                 _ => continue,
             };
             if !entry.is_empty() {
-                entries.push((subject.clone(), entry.into()));
+                entries.push((subject.clone(), entry));
             }
         }
         for subject in unused {
             self.remove(&subject);
-            entries.push((subject, Entry::Gone.into()));
+            entries.push((subject, Entry::Gone));
         }
         for _ in 0..FORGOTTEN {
             let keeps_for = match self.subjects.ended.count(Kind::Transaction) {
@@ -380,7 +385,7 @@ impl State {
             else {
                 break;
             };
-            entries.push((Subject::Transaction(key), Entry::Gone.into()));
+            entries.push((Subject::Transaction(key), Entry::Gone));
         }
         let aborted = self
             .aborted()
@@ -388,7 +393,7 @@ impl State {
         let aborted: Vec<Subject> = aborted.map(|(subject, _)| subject.clone()).collect();
         for subject in aborted {
             self.remove(&subject);
-            entries.push((subject, Entry::Gone.into()));
+            entries.push((subject, Entry::Gone));
         }
         entries
     }
@@ -505,7 +510,7 @@ mod tests {
         }
         let value: Vec<_> = keys.clone().map(Subject::Transaction).collect();
         state.put(Subject::Transaction(u128::MAX), open());
-        let gone = |entries: Vec<(Subject, Logged)>| -> Vec<Subject> {
+        let gone = |entries: Vec<(Subject, Entry)>| -> Vec<Subject> {
             entries.into_iter().map(|(subject, _)| subject).collect()
         };
         // Young ones may still be sent again.
@@ -560,7 +565,7 @@ mod tests {
         state.tick(0, later, None, |_| Some(0));
         let old = Timestamp(ABORTED_MS + 6);
         let entries = state.tick(0, old, Some(old), |_| Some(0));
-        assert!(matches!(&entries[..], [(gone, Logged::Entry(Entry::Gone))] if *gone == subject));
+        assert!(matches!(&entries[..], [(gone, Entry::Gone)] if *gone == subject));
         assert_eq!(state.get(&subject), None);
     }
 

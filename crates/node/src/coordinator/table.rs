@@ -114,7 +114,6 @@ impl Table {
     }
 
     /// As [`start`](Self::start); with master keys, states that hold contents of records are encrypted.
-    #[doc(hidden)]
     pub fn start_with(
         storage: &Path,
         masters: Option<Arc<ArcSwap<MasterKeys>>>,

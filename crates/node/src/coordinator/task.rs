@@ -16,6 +16,7 @@ use super::stopwatch::Stopwatch;
 use super::table::Table;
 use super::wakeups::Wakeups;
 use crate::partition::{PartitionHandle, Role};
+use crate::space::Space;
 use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::types::{Clock, LeaderEpoch, Offset, Timestamp, limits};
 use pilgrimage_engine::group::Topics;
@@ -44,6 +45,7 @@ pub fn spawn(
     clock: Arc<dyn Clock>,
     deletes_by: DeletesBy,
     table: Table,
+    space: Arc<Space>,
     tasks: &Tasks,
 ) -> Coordinator {
     let (mailbox, requests) = mpsc::channel(limits::COORDINATOR_WAITING);
@@ -70,7 +72,7 @@ pub fn spawn(
         announcements: announcer,
         hasten_copies,
         checkpoints: Checkpoints::new(table),
-        compactor: Compactor::default(),
+        compactor: Compactor::new(space),
     };
     let stop = tasks.stopping();
     tasks.spawn("coordinator", async move {
@@ -133,6 +135,7 @@ impl Replica {
                         return;
                     }
                     self.wakeups.reset();
+                    self.compactor.step_down();
                     self.announcements.send_replace(AnnouncementLog::new());
                     self.has_chores.send_replace(false);
                     self.checkpoints.step_down(&self.log).await;

@@ -28,7 +28,6 @@ pub struct Simulated {
     pub announcements: AnnouncementLog,
     /// Set by a request that hastens the copy of results.
     pub hastens_copies: bool,
-    level: u32,
     state: State,
     state_id: u64,
     waiters: Waiters,
@@ -42,14 +41,13 @@ pub struct Simulated {
 }
 
 impl Simulated {
-    /// One with an empty log, at this cluster level.
-    pub fn new(level: u32, wall: Timestamp) -> Self {
+    /// One with an empty log.
+    pub fn new(wall: Timestamp) -> Self {
         Self {
             now: 0,
             wall,
             announcements: AnnouncementLog::new(),
             hastens_copies: false,
-            level,
             state: State::default(),
             state_id: 0,
             waiters: Waiters::default(),
@@ -68,7 +66,7 @@ impl Simulated {
         work: impl FnOnce(&mut Context<'_>) -> T,
     ) -> (T, oneshot::Receiver<Result<(), Lost>>) {
         let mut context = context(&mut self.state, &mut self.waiters, self.now, self.wall);
-        (context.level, context.state_id) = (self.level, self.state_id);
+        context.state_id = self.state_id;
         let (response, (release, outcome)) = (work(&mut context), oneshot::channel());
         self.hastens_copies |= context.hastens_copies;
         let respond = move |outcome: Result<(), Lost>| drop(release.send(outcome));
@@ -107,7 +105,7 @@ impl Simulated {
         if self.pipeline.has_inflight() || self.pipeline.is_empty() {
             return;
         }
-        let begun = (self.pipeline).append(&mut self.state, self.level, self.wall, |request| {
+        let begun = (self.pipeline).append(&mut self.state, self.wall, |request| {
             assert_eq!(request.expected, Some(self.end));
             self.inflight = request.batches;
             pending().boxed()
@@ -199,7 +197,7 @@ fn context<'a>(
         now,
         wall,
         restored_at: 0,
-        level: 0,
+        level: pilgrimage_metadata::level::Levels::OWN.max,
         parking: None,
         state_id: 0,
     }

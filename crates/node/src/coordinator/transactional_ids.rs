@@ -12,7 +12,7 @@ use super::state::{Entry, State, SubjectState};
 use pilgrimage_account::RESERVE_PARTS;
 use pilgrimage_core::transaction::{IDLE_MS, MIN_IDLE_MS, OPEN, Phase, Rollback, TransactionalId};
 use pilgrimage_core::types::memory::cost;
-use pilgrimage_core::types::{Capability, Cutoff, Timestamp};
+use pilgrimage_core::types::{Cutoff, Timestamp};
 use pilgrimage_engine::group::{of_transactional_id, transactional_id_of};
 
 /// Idle ids that are removed in one step.
@@ -143,7 +143,6 @@ impl State {
     }
 }
 
-#[doc(hidden)]
 impl Context<'_> {
     pub fn rollback(&self) -> Rollback {
         Rollback {
@@ -194,14 +193,9 @@ impl Context<'_> {
             let record = self.view.partition(topic, partition)?;
             record.unclean_epochs.last().copied()
         };
-        let tracks_elections = self.view.catalog.allows(Capability::UncleanEpochs);
-        if tracks_elections {
-            state.check_elections(last_unclean);
-        }
+        state.check_elections(last_unclean);
         let response = request(&mut state);
-        if tracks_elections {
-            state.note_elections(last_unclean);
-        }
+        state.note_elections(last_unclean);
         if state != *before {
             state.used = self.wall;
             self.put(

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use uuid::Uuid;
 
 use super::Subject;
 use super::context::Context;
@@ -35,7 +34,7 @@ pub struct Woken {
 impl WakeupLog {
     fn new() -> Self {
         Self {
-            end: Uuid::new_v4().as_u64_pair().0,
+            end: rand::random(),
             queues: VecDeque::new(),
         }
     }
@@ -82,13 +81,11 @@ impl Visits {
 
 impl Context<'_> {
     /// Has the queue's consumers woken once this forecast is outdated.
-    #[doc(hidden)]
     pub fn await_messages(&mut self, queue: GroupName, forecast: Forecast) {
         self.visits.awaited = Some((queue, forecast));
     }
 
     /// Wakes the queue's consumers, for a reason that its forecast does not show.
-    #[doc(hidden)]
     pub fn wake_consumers(&mut self, queue: GroupName) {
         self.visits.woken = Some(queue);
     }

@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::Membership;
 use super::founding::{Round, Step};
+use super::upgrade::FIRST_SERVED;
 use crate::node::OpenError;
 use crate::node::rpc::{AskError, ask, ask_at};
 use crate::partition;
@@ -302,6 +303,11 @@ impl Membership {
         let view = local.view();
         if view.catalog.has_object_store() && !join.has_object_store {
             return Joined::Refused(LACKS_STORE.into());
+        }
+        if view.catalog.level() < join.levels.min.min(FIRST_SERVED) {
+            return Joined::Later(
+                "the cluster level has not risen yet; its nodes log what they wait for".into(),
+            );
         }
         let fits = join.levels.check(view.catalog.level());
         if let Err(reason) = fits.and_then(|()| check_master_keys(&view.catalog, &join.master_keys))

@@ -50,31 +50,27 @@ async fn of_node(local: &Node, id: NodeId) -> Option<Levels> {
 
 /// Raises the cluster to the highest level of this binary. The caller has checked that all nodes support it.
 pub async fn raise(local: &Node) -> Result<(), CatalogError> {
-    write_level(local, false).await
+    write(local, Levels::OWN.max, false).await
 }
 
-async fn write_level(local: &Node, has_founded: bool) -> Result<(), CatalogError> {
+/// Raises the cluster to `target`, unless it is there already.
+pub(super) async fn write(
+    local: &Node,
+    target: u32,
+    has_founded: bool,
+) -> Result<(), CatalogError> {
     let decide = |catalog: Arc<Catalog>| {
-        let raised = (catalog.level() < Levels::OWN.max).then_some(level::KEY);
+        let raised = (catalog.level() < target).then_some(level::KEY);
         // A cluster that was restored from its object store has a level already.
         let is_new = has_founded && catalog.get(level::KEY).is_none();
         let keys = raised
             .into_iter()
             .chain(is_new.then_some(level::FOUNDED_KEY));
-        let writes = keys.map(|key| (key.to_owned(), Some(Levels::OWN.max.to_string().into())));
+        let writes = keys.map(|key| (key.to_owned(), Some(target.to_string().into())));
         let gets_exact_sizes = !is_new && !catalog.allows(Capability::ExactSizeLimits);
         let now = local.now().0.to_string();
         let since = gets_exact_sizes.then(|| (level::EXACT_SIZES_KEY.to_owned(), Some(now.into())));
         std::future::ready(Ok((writes.chain(since).collect(), ())))
     };
     local.edit_catalog(level::KEY, decide).await
-}
-
-/// A new cluster and a cluster of one node need not wait for an operator.
-pub(super) async fn raise_if_alone(local: &Node, has_founded: bool) {
-    let view = local.view();
-    let is_due = view.catalog.level() < Levels::OWN.max && (has_founded || view.nodes().len() == 1);
-    if is_due && let Err(error) = write_level(local, has_founded).await {
-        tracing::warn!(%error, "cannot raise the cluster level: run `pilgrimage cluster finalize`");
-    }
 }

@@ -10,7 +10,9 @@ pub mod level;
 mod quorum_loss;
 mod registration;
 mod restore;
+mod start;
 mod strangers;
+mod upgrade;
 
 pub use follow::follow_recovered;
 pub use identity::Latest;
@@ -28,7 +30,9 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use self::join::enter;
-use crate::node::{ClusterOptions, Endpoint, Node, OpenError, has_copies, topics_dir};
+use crate::node::{
+    ClusterOptions, Endpoint, ExtraOptions, Node, OpenError, has_copies, topics_dir,
+};
 use crate::replica::{self, Replicas};
 use crate::tier::Tiering;
 use pilgrimage_core::tasks::boxed;
@@ -89,7 +93,7 @@ impl Membership {
     pub async fn join(
         &self,
         is_member: bool,
-        bootstrap_expect: Option<u32>,
+        extra: &ExtraOptions,
         mut logs: replica::Startup,
         has_time: BoxFuture<'static, ()>,
     ) -> Result<(), OpenError> {
@@ -102,14 +106,19 @@ impl Membership {
                 return Err(OpenError::Orphaned(options.storage.clone()));
             }
             let requested = follow::requested(&options.storage).await;
-            let request = self.join_request(identity.disk_id, identity.follows(), requested);
-            has_founded = enter(self, request, bootstrap_expect).await?;
+            let mut request = self.join_request(identity.disk_id, identity.follows(), requested);
+            if !identity.follows() {
+                // An older cluster then refuses this node, which could not serve in it.
+                request.levels.min = upgrade::FIRST_SERVED;
+            }
+            has_founded = enter(self, request, extra.bootstrap_expect).await?;
             options.waits.send_replace(String::new());
             follow::clear(&options.storage).await;
         }
         if has_founded || is_member {
             self.tiering.restore_if_asked().await?;
         }
+        self.await_support(&extra.finalize_without).await?;
         // The logs are open before the cluster hears of this process.
         let lossy = logs.open_logs().await;
         let loss = match lossy.is_empty() {
@@ -120,7 +129,9 @@ impl Membership {
         self.register(identity.disk_id, loss).await?;
         logs.loss_is_known(lossy).await;
         has_time.await;
-        level::raise_if_alone(&self.node, has_founded).await;
+        self.raise_level(has_founded, &extra.finalize_without)
+            .await?;
+        self.skip_ids().await;
         follow_keys::import(&self.node).await?;
         self.node.start_encryption().await?;
         self.tiering.attach().await?;

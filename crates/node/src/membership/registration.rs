@@ -9,6 +9,7 @@ use super::join::{AGAIN, Joined, ask_to_join};
 use super::{Membership, quorum_loss};
 use crate::node::{Fatal, OpenError, Past, blocking, copy_marker, is_whole, note_boot, note_older};
 use crate::partition;
+use crate::tier::IS_OUTDATED;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::NodeId;
 use pilgrimage_metadata::{Applied, ApplyError, Command, Loss, Registration, Rejected};
@@ -48,6 +49,7 @@ impl Membership {
             heirs: self.replicas.heirs_of(self.node.id(), &[]).await,
             at: self.node.started_at(),
         };
+        let saved_commands = self.tiering.commands_ahead().await;
         let mut vigil = quorum_loss::Vigil::default();
         quorum_loss::see_who_is_there(&self.node, &registration).await;
         loop {
@@ -61,7 +63,18 @@ impl Membership {
                 return Err(OpenError::Join { reason });
             }
             let register = Command::RegisterNode(registration.clone());
-            let reason = match self.node.store().apply(register).await {
+            // B5: before this process adds commands of its own, which would hide that some are missing.
+            let registered = match saved_commands {
+                Some(_) if self.node.store().read_barrier().await.is_err() => {
+                    Err(ApplyError::NoLeader)
+                }
+                Some(saved) if self.node.view().applied < saved => {
+                    let reason = IS_OUTDATED.into();
+                    return Err(OpenError::Join { reason });
+                }
+                _ => self.node.store().apply(register).await,
+            };
+            let reason = match registered {
                 Ok(Applied::NodeRegistered(node)) => {
                     self.node.set_registered(node.incarnation);
                     let storage = self.node.options().storage.clone();
@@ -106,7 +119,7 @@ impl Membership {
 
     /// Tells the others where this node is. Who leads them may call it where it was before, or not at all if it was
     /// removed: then it hears of nobody.
-    async fn show_up(&self, disk: Uuid) {
+    pub(super) async fn show_up(&self, disk: Uuid) {
         let join = self.join_request(disk, false, None);
         let view = self.node.view();
         let others = view.nodes().filter(|node| node.id != self.node.id());

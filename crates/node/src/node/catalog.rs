@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use serde::{Deserialize, Serialize};
 
-use super::rpc::ask;
 use super::{Node, TopicError};
 use pilgrimage_core::auth::AuthError;
 use pilgrimage_core::tasks::boxed;
@@ -20,12 +18,6 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a change is tried while other nodes change the same entries.
 pub(super) const EDIT_ATTEMPTS: usize = 100;
-
-/// Nodes at level 2 send this before they first use the catalog, and take a node without this path for format 1.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct KnowsCatalog {}
-
-ask!(KnowsCatalog, "/cluster/catalog", Control, ());
 
 /// Says whether the nodes have the memory for these writes to the catalog.
 pub type CatalogCheck = Box<

@@ -10,15 +10,13 @@ use std::path::Path;
 use pilgrimage_storage::platform::file_identity;
 
 const MARKER: &str = "original";
-/// The operator creates this file in a copy that cannot be told from its original, such as a volume snapshot.
-const DECLARED: &str = "restored";
 
 /// Whether no process has registered from this directory since it was copied.
 pub(crate) fn is_copy(storage: &Path) -> bool {
     let marker = storage.join(MARKER);
     let differs =
         || Some(std::fs::read(&marker).ok()? != file_identity(&marker.metadata().ok()?).as_bytes());
-    storage.join(DECLARED).exists() || differs() == Some(true)
+    differs() == Some(true)
 }
 
 /// Makes this directory the original. Not durable until the directory is synced.
@@ -29,7 +27,6 @@ pub(crate) fn note_original(storage: &Path) -> io::Result<()> {
     file.write_all(file_identity(&file.metadata()?).as_bytes())?;
     file.sync_all()?;
     std::fs::rename(new, storage.join(MARKER))?;
-    remove_if_there(&storage.join(DECLARED))?;
     remove_if_there(&storage.join(pilgrimage_metadata::RECOVERED_MARKER))
 }
 

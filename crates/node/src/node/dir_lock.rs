@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use super::error::OpenError;
 use pilgrimage_metadata::make_room_to_start;
-use pilgrimage_storage::{StdDisk, create_dirs};
+use pilgrimage_storage::{close_to_others, create_private_dir};
 
 /// The file that is locked.
 const LOCK: &str = "lock";
 
-/// Makes the directory if need be, proves that it can be written, and locks it for this process.
+/// Makes the directory if need be, locks it for this process, closes it to other users, and proves that it can be written.
 pub(crate) fn claim(storage: &Path) -> Result<File, OpenError> {
     let unusable = |error: std::io::Error| OpenError::Unusable {
         path: storage.to_owned(),
@@ -20,7 +20,7 @@ pub(crate) fn claim(storage: &Path) -> Result<File, OpenError> {
     match std::fs::metadata(storage) {
         Ok(found) if !found.is_dir() => return Err(OpenError::NotADirectory(storage.to_owned())),
         Ok(_) => {}
-        Err(_) => create_dirs(&StdDisk, storage).map_err(unusable)?,
+        Err(_) => create_private_dir(storage).map_err(unusable)?,
     }
     let lock = File::options()
         .create(true)
@@ -34,6 +34,7 @@ pub(crate) fn claim(storage: &Path) -> Result<File, OpenError> {
         Err(TryLockError::WouldBlock) => return Err(OpenError::InUse(storage.to_owned())),
         Err(TryLockError::Error(error)) => return Err(unusable(error)),
     }
+    close_to_others(storage);
     make_room_to_start(storage);
     // A read-only or full disk shows itself here and not at the first message.
     let probe = storage.join("probe");

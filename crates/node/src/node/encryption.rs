@@ -160,7 +160,7 @@ impl Node {
             }
             if let Err(reason) = self.keyring.check() {
                 tracing::error!(reason, "the node stops");
-                // The released enum has no closer cause; the log line names the real one.
+                // `Fatal` has no closer cause; the log line names the real one.
                 return self.fail(Fatal::Metadata);
             }
             let view = views.borrow_and_update().clone();

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::released;
 use super::routing::RouteError;
 use crate::partition::{self, MaintainError};
 use pilgrimage_cluster::SecretError;
@@ -14,7 +13,6 @@ use pilgrimage_core::types::{
     Code, InvalidName, InvalidSettings, Offset, Partition, TopicName, TopicPartition,
 };
 use pilgrimage_engine::queue::UncopiedLetters;
-use pilgrimage_macros::released_as;
 use pilgrimage_metadata as metadata;
 
 /// Why a broker could not be opened.
@@ -104,8 +102,8 @@ pub struct UnknownPartition {
 }
 
 /// Why a topic could not be created, changed, described or deleted.
-#[released_as(topic_error, released::recognise)]
 #[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
 pub enum TopicError {
     /// No such topic.
     #[error("there is no topic {0}")]
@@ -120,7 +118,7 @@ pub enum TopicError {
     #[error(transparent)]
     InvalidName(#[from] InvalidName),
     /// A name that users may not take.
-    #[error("the topic name {0} is reserved{until}", until = if .0.is_internal() { "" } else { " until `pilgrimage cluster finalize`" })]
+    #[error("the topic name {0} is reserved")]
     Reserved(TopicName),
     /// A setting is out of its bounds.
     #[error(transparent)]
@@ -140,11 +138,7 @@ pub enum TopicError {
     },
     /// The log refused.
     #[error(transparent)]
-    Maintain(
-        #[from]
-        #[released_as(partition::released::MaintainError)]
-        MaintainError,
-    ),
+    Maintain(#[from] MaintainError),
     /// The metadata could not be written; the change may have been made.
     #[error("metadata: {0}")]
     Metadata(String),
@@ -158,17 +152,19 @@ pub enum TopicError {
     #[error("the broker is shutting down")]
     Closing,
     /// A node is too near its memory limit for new work.
-    #[unreleased(released::memory_pressure)]
     #[error("memory_limit {0}")]
     MemoryPressure(String),
     /// The change would destroy dead letters that are not copied yet.
-    #[unreleased(released::uncopied)]
     #[error(transparent)]
     Uncopied(#[from] UncopiedLetters),
     /// The topic takes only the records of its origin.
-    #[unreleased(released::mirror)]
-    #[error("topic {0} {why}", why = released::MIRROR)]
+    #[error(
+        "topic {0} is a mirror of a Kafka topic, and takes no other writes until `pilgrimage mirror move`"
+    )]
     Mirror(TopicName),
+    /// The change would drop or reorder unfinished messages as a side effect.
+    #[error("{0}, or use --force (force=true) to accept that")]
+    NeedsForce(InvalidSettings),
 }
 
 impl TopicError {
@@ -178,7 +174,7 @@ impl TopicError {
             Self::NotFound(_) => Code::TopicNotFound,
             Self::Partition(_) => Code::PartitionNotFound,
             Self::Exists(_) => Code::TopicExists,
-            Self::Mirror(_) => Code::Conflict,
+            Self::Mirror(_) | Self::NeedsForce(_) => Code::Conflict,
             Self::InvalidName(_) | Self::Reserved(_) => Code::InvalidName,
             Self::MemoryPressure(_) | Self::Uncopied(_) => Code::Overloaded,
             Self::Settings(_) => Code::InvalidSettings,

@@ -44,7 +44,6 @@ impl Node {
         let failed = tokio::select! {
             fatal = reported.wait_for(Option::is_some) => fatal.ok().and_then(|fatal| *fatal),
             () = self.store.stopped() => Some(Fatal::Metadata),
-            // `Fatal` is released, and cannot gain a variant.
             _ = self.tasks.panicked() => Some(Fatal::Metadata),
         };
         match failed {

@@ -40,7 +40,7 @@ ask!(
 );
 
 /// Has a leader pause partitions until these epochs have ended, for a change that several leaders share and another
-/// node proposes. From cluster level 6.
+/// node proposes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Pause(Vec<(PartitionKey, LeaderEpoch)>);
 

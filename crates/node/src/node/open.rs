@@ -16,12 +16,12 @@ use tokio_util::sync::CancellationToken;
 use super::clock::{ClusterClock, wall_clock};
 use super::contact::Contact;
 use super::dir_lock::{Claimed, claim};
-use super::disk_space::{self, Space};
 use super::error::OpenError;
 use super::keyring::Keyring;
 use super::options::{ClusterOptions, Options};
 use super::rpc::{Peering, Wires};
 use super::{Node, read_index};
+use super::{Space, disk_space};
 use crate::partition::{self, ColdStore};
 use pilgrimage_cluster::{
     Buffers, ClusterSecret, GOSSIP_INTERVAL, Gossip, GossipOptions, Hello, Peers, SECRET_FILE_NAME,
@@ -32,7 +32,7 @@ use pilgrimage_core::tasks::Tasks;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning;
 use pilgrimage_core::types::memory::MemoryPlan;
-use pilgrimage_core::types::{Capability, Clock, Incarnation, TopicPatch};
+use pilgrimage_core::types::{Clock, Incarnation, TopicPatch};
 use pilgrimage_metadata::data_keys::check_master_keys;
 use pilgrimage_metadata::{MasterKeys, Stopped, Store, StoreOptions, View};
 use pilgrimage_storage::deduplication::DeduplicationMemory;
@@ -209,11 +209,8 @@ impl Opened {
             &self.options.storage,
             move || time.now(),
         );
-        let (view, time) = (self.store.view(), clock.clone());
+        let time = clock.clone();
         deduplication.follow_jumps(move || time.jumps());
-        deduplication.extend_snapshots_if(move || {
-            view.borrow().catalog.allows(Capability::ExtendedSnapshots)
-        });
         if deduplication.is_limited() {
             super::windows::restore(&self.options.storage, &deduplication);
         }

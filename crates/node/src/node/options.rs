@@ -63,6 +63,8 @@ pub struct ExtraOptions {
     /// Founds a cluster only when this many nodes, this one and those of `join`, all confirm that they have none.
     /// The broker waits for them without a deadline.
     pub bootstrap_expect: Option<u32>,
+    /// Nodes that are lost for good. The upgrade of data from before 0.8.0 does not wait for them.
+    pub finalize_without: Vec<BrokerId>,
     /// Switches encryption at rest on. Once it is on, the broker does not open without them.
     pub master_keys: Option<MasterKeys>,
     /// Address ranges that push deliveries may reach besides public addresses. Only a server delivers.

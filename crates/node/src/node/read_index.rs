@@ -72,7 +72,6 @@ impl Node {
     }
 
     /// The topic as the cluster knows it at some time after the call.
-    #[doc(hidden)]
     #[boxed]
     pub async fn find_topic_after_round(
         &self,

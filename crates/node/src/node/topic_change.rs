@@ -5,10 +5,8 @@ use std::sync::Arc;
 use super::catalog::EDIT_ATTEMPTS;
 use super::{CatalogError, Node};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Partition, PartitionEpoch, TopicId};
-use pilgrimage_metadata::{
-    ApplyError, Catalog, CatalogEdit, Command, Rejected, ReplicaChange, TopicChange,
-};
+use pilgrimage_core::types::{Partition, PartitionEpoch, TopicId};
+use pilgrimage_metadata::{ApplyError, Catalog, CatalogEdit, Command, Rejected, TopicChange};
 
 /// How often a command is proposed while its partition keeps changing.
 const PARTITION_ATTEMPTS: usize = 8;
@@ -27,9 +25,11 @@ impl Node {
         mut change: TopicChange,
         entry: Option<EntryEdit<'_>>,
     ) -> Result<(), CatalogError> {
-        let is_single = change.moves.is_empty() && change.edit.is_none() && entry.is_none();
-        if is_single || !self.allows(Capability::TopicChanges) {
-            return self.change_topic_in_steps(change, entry).await;
+        if change.moves.is_empty() && change.edit.is_none() && entry.is_none() {
+            if let Some((command, cleanup, tier)) = change.settings {
+                self.change_with(command, (cleanup, tier)).await?;
+            }
+            return Ok(());
         }
         // A refusal is left to the controller, whose metadata may be newer.
         if !change.moves.is_empty()
@@ -57,48 +57,6 @@ impl Node {
             }
         }
         Err(CatalogError::Contended)
-    }
-
-    /// Uses the commands that every level has. After the rehearsal, only a concurrent change can refuse a later one.
-    async fn change_topic_in_steps(
-        &self,
-        change: TopicChange,
-        entry: Option<EntryEdit<'_>>,
-    ) -> Result<(), CatalogError> {
-        let topic = change.topic;
-        if !change.moves.is_empty() {
-            let rehearsed = change.rehearse(&self.view()).and_then(|it| it.whole());
-            rehearsed.map_err(ApplyError::from)?;
-        }
-        if let Some((command, cleanup, tier)) = change.settings {
-            self.change_with(command, (cleanup, tier)).await?;
-        }
-        for (partition, wanted) in change.moves {
-            let command = |partition_epoch| match &wanted {
-                ReplicaChange::To(nodes) => Command::Reassign {
-                    topic,
-                    partition,
-                    replicas: nodes.clone(),
-                    pinned: true,
-                    partition_epoch,
-                },
-                ReplicaChange::Cancel => Command::CancelReassign {
-                    topic,
-                    partition,
-                    partition_epoch,
-                },
-            };
-            self.change_partition(topic, partition, command).await?;
-        }
-        let Some((name, edit)) = entry else {
-            return Ok(());
-        };
-        let key = Catalog::topic_key(topic, name);
-        let decide = |catalog: Arc<Catalog>| {
-            let write = (key.clone(), edit(catalog.get(&key).cloned()));
-            std::future::ready(Ok((vec![write], ())))
-        };
-        self.edit_catalog(&key, decide).await
     }
 
     /// Proposes a command for the partition's current epoch. The controller may change the partition meanwhile.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Node;
 use super::shutdown_marker::replace_file;
 use pilgrimage_core::producer::memory::Kind;
-use pilgrimage_core::types::{Capability, Timestamp};
+use pilgrimage_core::types::Timestamp;
 use pilgrimage_storage::deduplication::DeduplicationMemory;
 
 const FILE: &str = "deduplication.json";
@@ -45,7 +45,7 @@ pub async fn keep_stored(node: &Node, memory: &DeduplicationMemory) {
         stop.run_until_cancelled(tokio::time::sleep(STORE_INTERVAL))
             .await;
         let times = forgotten(memory);
-        if times != stored && node.allows(Capability::KeptWindows) {
+        if times != stored {
             let storage = node.options().storage.clone();
             let written =
                 tokio::task::spawn_blocking(move || store(&storage, &times).map(|()| times));

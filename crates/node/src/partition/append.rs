@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::handle::{AppendRequest, Appended, Message, PartitionHandle, State};
 use super::pause::POLL_INTERVAL;
-use super::{AppendError, encrypt, released};
+use super::{AppendError, encrypt};
 use pilgrimage_core::types::{Acks, TopicPartition, limits};
 
 /// A request costs at least this much room, so that tiny ones are bounded in number too.
@@ -65,52 +65,36 @@ impl PartitionHandle {
     /// Appends and waits for the acknowledgement that `acks` and the topic's durability ask for.
     ///
     /// # Errors
-    /// See [`AppendError`](released::AppendError), whose `is_uncertain` tells whether the records may have been
+    /// See [`AppendError`], whose `is_uncertain` tells whether the records may have been
     /// appended all the same.
     pub async fn append(
         &self,
         request: AppendRequest,
         acks: Acks,
-    ) -> Result<Vec<Appended>, released::AppendError> {
+    ) -> Result<Vec<Appended>, AppendError> {
         let mut roles = self.roles();
         roles.mark_unchanged();
         loop {
             if let Some(reservation) = self.reserve_unless_paused(&request)? {
-                return Ok(reservation.append(request, acks).await?);
+                return reservation.append(request, acks).await;
             }
             if tokio::time::timeout(POLL_INTERVAL, roles.changed())
                 .await
                 .is_ok()
             {
-                return Err(self.not_leader().into());
+                return Err(self.not_leader());
             }
         }
     }
 
-    /// Hands over the batches without waiting for an acknowledgement.
-    ///
-    /// # Errors
-    /// Only those that are known at once.
-    pub fn append_unacknowledged(
-        &self,
-        request: AppendRequest,
-    ) -> Result<(), released::AppendError> {
-        let reservation = self.reserve_unless_paused(&request)?;
-        let reservation = reservation.ok_or_else(|| self.not_leader())?;
-        reservation.enqueue(request, Acks::None)?;
-        Ok(())
-    }
-
     /// Reserves room for `request`. None if the leadership is elsewhere or is moving: the caller still has the
     /// request, and can send it to the next leader.
-    #[doc(hidden)]
     pub fn reserve(&self, request: &AppendRequest) -> Result<Option<Reservation<'_>>, AppendError> {
         let reservation = self.reserve_unless_paused(request)?;
         Ok(reservation.filter(|_| self.role().leads))
     }
 
     /// As [`reserve`](Self::reserve), for the records of a mirror's origin.
-    #[doc(hidden)]
     pub fn reserve_mirrored(
         &self,
         request: &AppendRequest,

@@ -36,7 +36,7 @@ pub struct ColdStore {
     corrupt: Cache<(Dir, Offset), String>,
 }
 
-/// Why records could not be read from the store. `ReadError` is released, so this travels inside its `Io`.
+/// Why records could not be read from the store. It travels inside `ReadError::Io`.
 #[derive(Debug, thiserror::Error)]
 #[error("{cause}")]
 pub struct ColdError {
@@ -162,7 +162,6 @@ impl PartitionHandle {
     }
 
     /// The first offset that can be read, from the disk or from the object store. Only the leader is sure to know it.
-    #[doc(hidden)]
     pub fn start(&self) -> Offset {
         // In this order: the pointer moves before the log does.
         let local = self.reader().log_start();
@@ -191,7 +190,6 @@ impl PartitionHandle {
     }
 
     /// Whether a marker after `from` may be gone without any corruption on this disk.
-    #[doc(hidden)]
     pub async fn may_lack_marker(&self, from: Offset) -> Result<bool, ReadError> {
         let (from, dir) = (from.max(self.start()), self.dir());
         if from < self.reader().horizon().purged {

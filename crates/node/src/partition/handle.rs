@@ -11,7 +11,7 @@ use super::encrypt::Unmasked;
 use super::follow::Heard;
 use super::recent::Recent;
 use super::tail::Tails;
-use super::{AppendError, ColdStore, MaintainError, released};
+use super::{AppendError, ColdStore, MaintainError};
 use crate::read_memory::read_disk;
 use pilgrimage_core::producer::Original;
 use pilgrimage_core::record::{Header, PartOf, Producer};
@@ -203,7 +203,6 @@ pub(super) enum Message {
     Maintain {
         cutoff: Option<Cutoff>,
         keep: Offset,
-        times_may_fall: bool,
     },
     Recompressed(Result<Option<Recompressed>, String>),
     /// Maintenance that sends its own reply.
@@ -374,6 +373,17 @@ impl PartitionHandle {
         answer.await.ok()?
     }
 
+    /// The offset of the first committed record that has a later epoch than this, if it is below `offset` (B5).
+    pub async fn later_epoch_below(&self, epoch: LeaderEpoch, offset: Offset) -> Option<Offset> {
+        if self.reader().is_within_epoch(epoch, offset) {
+            return None;
+        }
+        let reader = self.reader().clone();
+        // A read reports a disk that fails.
+        let end = tokio::task::spawn_blocking(move || reader.end_of_epoch(epoch));
+        end.await.ok()?.ok()?.filter(|end| *end < offset)
+    }
+
     /// Whether it takes appends.
     pub fn state(&self) -> State {
         self.shared.state.borrow().clone()
@@ -385,7 +395,6 @@ impl PartitionHandle {
     }
 
     /// Wakes the readers that wait, because they may see more.
-    #[doc(hidden)]
     pub fn wake_readers(&self) {
         self.tell(Message::Shown);
     }
@@ -415,7 +424,6 @@ impl PartitionHandle {
     }
 
     /// Runs several short blocking reads of the records from `from` on, with one thread hop at most.
-    #[doc(hidden)]
     pub async fn read_with<T: Send + 'static>(
         &self,
         from: Offset,
@@ -485,7 +493,6 @@ impl PartitionHandle {
     }
 
     /// The last sequence number of each producer, and when it was appended.
-    #[doc(hidden)]
     pub async fn latest_sequences(&self) -> Result<Vec<(Producer, Timestamp)>, MaintainError> {
         self.with_log(|log| Ok(log.producers()?.latest().collect()))
             .await
@@ -503,7 +510,6 @@ impl PartitionHandle {
     }
 
     /// The same, where `turn` waits until a batch of so many bytes may be decompressed.
-    #[doc(hidden)]
     pub async fn seek_in_turns<F: Future<Output: Send + 'static>>(
         &self,
         time: Timestamp,
@@ -532,13 +538,8 @@ impl PartitionHandle {
     /// Deletes everything below `before`; returns the first offset that is left.
     ///
     /// # Errors
-    /// See [`MaintainError`](released::MaintainError).
-    pub async fn trim(&self, before: Offset) -> Result<Offset, released::MaintainError> {
-        Ok(self.trim_log(before).await?)
-    }
-
-    /// As [`trim`](Self::trim), with the internal error.
-    pub(crate) async fn trim_log(&self, before: Offset) -> Result<Offset, MaintainError> {
+    /// See [`MaintainError`].
+    pub async fn trim(&self, before: Offset) -> Result<Offset, MaintainError> {
         self.ask(|reply| Message::Trim { before, reply }).await
     }
 
@@ -562,30 +563,20 @@ impl PartitionHandle {
         self.tell(Message::SetOptions(options, until));
     }
 
-    /// Lets the log roll, delete and recompress what is due. `now` is the time by which records
-    /// are old; none if that is not known, and nothing is deleted for its age. Nothing is deleted from `keep`
-    /// on.
-    pub fn maintain(&self, now: Option<Timestamp>, keep: Offset) {
-        self.maintain_by(now.map(Cutoff::at), keep, false);
-    }
-
-    /// As [`maintain`](Self::maintain), obeying a hold. Also says whether append times may fall from now on.
-    pub(crate) fn maintain_by(&self, cutoff: Option<Cutoff>, keep: Offset, times_may_fall: bool) {
-        self.tell(Message::Maintain {
-            cutoff,
-            keep,
-            times_may_fall,
-        });
+    /// Lets the log roll, delete and recompress what is due. Without a `cutoff` the time is not trusted: nothing is deleted
+    /// for its age, and append times do not fall. Nothing is deleted from `keep` on.
+    pub fn maintain(&self, cutoff: Option<Cutoff>, keep: Offset) {
+        self.tell(Message::Maintain { cutoff, keep });
     }
 
     /// Puts a segment that was written anew in the place of a damaged one; false if the log has
     /// changed so much meanwhile that nothing was done.
     ///
     /// # Errors
-    /// See [`MaintainError`](released::MaintainError).
-    pub async fn install(&self, done: Mended) -> Result<bool, released::MaintainError> {
+    /// See [`MaintainError`].
+    pub async fn install(&self, done: Mended) -> Result<bool, MaintainError> {
         let done = Box::new(done);
-        Ok(self.ask(|reply| Message::Mended { done, reply }).await?)
+        self.ask(|reply| Message::Mended { done, reply }).await
     }
 
     /// Runs `work` on the log between two writes. It must not move the log's ends.
@@ -615,17 +606,17 @@ impl PartitionHandle {
     /// Syncs the log and ends the task.
     ///
     /// # Errors
-    /// See [`MaintainError`](released::MaintainError).
-    pub async fn close(&self) -> Result<(), released::MaintainError> {
-        Ok(self.ask(|reply| Message::Close { reply }).await?)
+    /// See [`MaintainError`].
+    pub async fn close(&self) -> Result<(), MaintainError> {
+        self.ask(|reply| Message::Close { reply }).await
     }
 
     /// Deletes the log and ends the task.
     ///
     /// # Errors
-    /// See [`MaintainError`](released::MaintainError).
-    pub async fn destroy(&self) -> Result<(), released::MaintainError> {
-        Ok(self.ask(|reply| Message::Destroy { reply }).await?)
+    /// See [`MaintainError`].
+    pub async fn destroy(&self) -> Result<(), MaintainError> {
+        self.ask(|reply| Message::Destroy { reply }).await
     }
 
     /// A task that has ended wants no news.

@@ -353,12 +353,8 @@ fn maintain(
             log.set_options(options);
             log.spare_segment_begun_by(spared_until);
         }
-        Message::Maintain {
-            cutoff,
-            keep,
-            times_may_fall,
-        } => {
-            log.let_times_fall(times_may_fall);
+        Message::Maintain { cutoff, keep } => {
+            log.let_times_fall(cutoff.is_some());
             if log.durable_end() < log.log_end() {
                 sync(log, stats)?;
             }

@@ -12,7 +12,6 @@ const TAIL_BYTES: usize = 2 * limits::GROUP_COMMIT_BYTES;
 
 /// Whether the log certainly has no record with `key` from `since` on, committed or not. False if that
 /// takes more than `max_bytes` to read, or a read fails. Blocking.
-#[doc(hidden)]
 pub fn lacks_key(log: &LogReader, key: &[u8], since: Offset, max_bytes: usize) -> bool {
     let search = || {
         let (mut at, end, mut left) = (since, log.log_end(), max_bytes);

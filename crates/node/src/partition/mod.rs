@@ -24,7 +24,7 @@ mod lead;
 mod once;
 mod pause;
 mod recent;
-pub mod released;
+mod sent_error;
 mod slow;
 mod sought;
 mod tail;
@@ -57,13 +57,12 @@ pub use version::RecordsVersion;
 use serde::{Deserialize, Serialize};
 
 use pilgrimage_core::types::{Code, Offset, TopicPartition};
-use pilgrimage_macros::released_as;
 use pilgrimage_storage::StorageError;
 
 /// Why an append was turned away, or its outcome is unknown.
-#[released_as(append_error)]
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
-#[serde(from = "released::Sent", into = "released::Sent")]
+// `sent_error` implements the traits with the derived functions.
+#[serde(remote = "Self")]
 pub enum AppendError {
     /// This node does not lead the partition; nothing was appended.
     #[error("this node does not lead {partition}")]
@@ -158,14 +157,12 @@ pub enum AppendError {
         partition: TopicPartition,
     },
     /// The leader is too near its memory limit for new records.
-    #[unreleased(released::memory_pressure)]
     #[error("the leader of {partition} is near its memory_limit; try again shortly")]
     MemoryPressure {
         /// The partition.
         partition: TopicPartition,
     },
     /// The leader lacks entries that would show whether the write is a retry (PROTOCOL P6, P9).
-    #[unreleased(released::memory_pressure)]
     #[error(
         "the leader of {partition} cannot tell at present whether this write is a duplicate; retry it, for up to ten minutes"
     )]
@@ -173,8 +170,15 @@ pub enum AppendError {
         /// The partition.
         partition: TopicPartition,
     },
+    /// Unfinished work keeps too much of the topic on the leader's disk (PROTOCOL Q7); nothing was written.
+    #[error("{why}")]
+    Held {
+        /// The partition.
+        partition: TopicPartition,
+        /// Names the consumer, and what frees the space.
+        why: String,
+    },
     /// The leader's memory budget for forwarded records is exhausted.
-    #[unreleased(released::forwarding_budget)]
     #[error(
         "the leader of {partition} has no memory left for forwarded records; try again shortly"
     )]
@@ -243,7 +247,6 @@ impl AppendError {
 }
 
 /// Why a partition could not be trimmed, closed or deleted.
-#[released_as(maintain_error, released::recognise)]
 #[derive(Debug, Clone, thiserror::Error, Serialize, Deserialize)]
 pub enum MaintainError {
     /// The task is gone.
@@ -261,38 +264,23 @@ pub enum MaintainError {
         reason: String,
     },
     /// The disk is full.
-    #[unreleased(released::no_space)]
-    #[error("{0}: {NO_SPACE}")]
+    #[error("{0}: not enough free disk space; delete or trim topics, or lower their retention")]
     NoSpace(TopicPartition),
     /// The records must stay in place for a backup or an upload.
-    #[unreleased(released::kept)]
-    #[error("{0}: {KEPT}")]
+    #[error("{0}: it is being backed up or uploaded; compact it afterwards")]
     Kept(TopicPartition),
-    /// A replica would miss the trim.
-    #[unreleased(released::replica_away)]
-    #[error("{0}: {REPLICA_AWAY}")]
-    ReplicaAway(TopicPartition),
     /// The trim has begun, and is not known to be final.
-    #[unreleased(released::unconfirmed)]
-    #[error("{0}: {UNCONFIRMED}")]
+    #[error(
+        "{0}: the trim was not confirmed in time, so the records may remain or come back; retry it"
+    )]
     Unconfirmed(TopicPartition),
 }
-
-// The released form tells the refusals apart by these texts, so they must not change.
-const NO_SPACE: &str =
-    "not enough free disk space; delete or trim topics, or lower their retention";
-const KEPT: &str = "it is being backed up or uploaded; compact it afterwards";
-const REPLICA_AWAY: &str = "a replica is offline or out of sync, and below cluster level 6 it could bring the records \
-    back; retry when all replicas are in sync, or upgrade all nodes and run `pilgrimage cluster finalize`";
-const UNCONFIRMED: &str =
-    "the trim was not confirmed in time, so the records may remain or come back; retry it";
 
 impl MaintainError {
     pub(crate) fn code(&self) -> Code {
         match self {
             Self::NoSpace(_) => Code::InsufficientStorage,
             Self::Kept(_) => Code::Overloaded,
-            Self::ReplicaAway(_) => Code::Conflict,
             Self::Unconfirmed(_) => Code::AckTimeout,
             Self::Closed(_) | Self::NotLeader(_) | Self::Storage { .. } => Code::Internal,
         }

@@ -40,7 +40,6 @@ impl PartitionHandle {
     }
 
     /// Whether its leadership is being handed over.
-    #[doc(hidden)]
     pub fn is_paused(&self) -> bool {
         self.shared.pauses.load(Ordering::SeqCst) != 0
     }

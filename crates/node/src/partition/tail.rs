@@ -43,7 +43,6 @@ impl Tail {
     }
 }
 
-#[doc(hidden)]
 impl PartitionHandle {
     /// Offsets that are known to hold only redriven copies, which groups skip.
     pub fn known_copies(&self) -> Range<Offset> {

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc, watch};
 
+use super::AppendError;
 use super::lead::Lead;
-use super::released::AppendError;
 use super::*;
 use pilgrimage_core::record::{Header, flags};
 use pilgrimage_core::replication::{

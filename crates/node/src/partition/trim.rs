@@ -11,7 +11,7 @@ use pilgrimage_core::types::{LeaderEpoch, Offset, Partition, TopicId};
 use pilgrimage_metadata::Catalog;
 use pilgrimage_storage::ReadError;
 
-/// A partition's entry in the catalog. From cluster level 6.
+/// A partition's entry in the catalog.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct StartEntry {
     /// Trims have deleted the records below. It never falls.
@@ -37,7 +37,6 @@ impl Shared {
     }
 }
 
-#[doc(hidden)]
 impl PartitionHandle {
     /// Hides the records below the committed start from readers, and returns that start. A leader also deletes
     /// them; a follower waits for its leader's log start, because it can copy only whole batches.

@@ -11,7 +11,6 @@ use pilgrimage_storage::ReadError;
 
 impl PartitionHandle {
     /// As [`read`](Self::read), with the records of open and aborted Kafka transactions.
-    #[doc(hidden)]
     pub async fn read_uncommitted(
         &self,
         from: Offset,

@@ -7,6 +7,8 @@ use pilgrimage_core::types::{LeaderEpoch, Offset};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordsVersion {
     epoch: LeaderEpoch,
+    /// None on a leader, which truncates nothing. A follower may do so after it has heard of the epoch.
+    truncations: Option<u64>,
     is_local: bool,
     /// The id of their segment, or the last upload that dropped records from the object store.
     number: u64,
@@ -21,7 +23,6 @@ impl RecordsVersion {
 
 impl PartitionHandle {
     /// The version of the batch that has `offset`, unless that offset is deleted. Get it before reading the batch.
-    #[doc(hidden)]
     pub fn version_at(&self, offset: Offset) -> Option<RecordsVersion> {
         self.check_not_trimmed(offset).ok()?;
         let is_local = self.reader().log_start() <= offset && !self.prefers_store(offset);
@@ -30,8 +31,10 @@ impl PartitionHandle {
             false if offset < self.start() => return None,
             false => self.shared.cold.get()?.pointer(self.dir())?.upload.dropped,
         };
+        let role = self.role();
         Some(RecordsVersion {
-            epoch: self.role().epoch,
+            epoch: role.epoch,
+            truncations: (!role.leads).then(|| self.reader().truncations()),
             is_local,
             number,
         })

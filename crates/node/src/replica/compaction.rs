@@ -15,7 +15,7 @@ use crate::node::Node;
 use crate::node::rpc::{PartitionKey, ask};
 use crate::partition::{MaintainError, PartitionHandle, chain};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{CleanupSettings, NodeId, Offset, Timestamp};
+use pilgrimage_core::types::{Capability, CleanupSettings, NodeId, Offset, Timestamp};
 use pilgrimage_storage::{
     CompactionRules, CompactionStats, Horizon, INDEX_BYTES, LogOwner, ReadError, Recompressed,
     StorageError,
@@ -32,9 +32,9 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(30);
 /// Attempts of a run that is interrupted or meets corrupt records.
 const ATTEMPTS: usize = 3;
 
-/// Finds the offset from which a partition has dead letters that queues have yet to copy. None if that is unknown.
-pub type FirstUncopied =
-    Box<dyn Fn(PartitionKey) -> BoxFuture<'static, Option<Offset>> + Send + Sync>;
+/// Finds the offset from which queues need the records of a replica. None if that is unknown.
+pub type FirstNeeded =
+    Box<dyn Fn(PartitionHandle) -> BoxFuture<'static, Option<Offset>> + Send + Sync>;
 
 /// Requests a replica's horizon.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -51,7 +51,6 @@ pub struct CompactReplica {
     /// Only older versions use these.
     settings: CleanupSettings,
     seals: bool,
-    /// From cluster level 6.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     force: bool,
 }
@@ -63,7 +62,7 @@ ask!(CompactReplica, "/partition/compact-replica", Bulk, ());
 enum Trigger {
     Due,
     Requested,
-    /// As `Requested`, and it does not spare the records of uncopied dead letters.
+    /// As `Requested`, and it does not spare what queues need.
     Forced,
 }
 
@@ -121,13 +120,13 @@ async fn schedule(replicas: &Replicas) {
 }
 
 impl Replicas {
-    /// Has compaction spare the records of uncopied dead letters.
-    pub fn spare_letters(&self, lookup: FirstUncopied) {
-        self.first_uncopied.get_or_init(|| lookup);
+    /// Has compaction spare what queues need (PROTOCOL Q7).
+    pub fn spare_needed(&self, lookup: FirstNeeded) {
+        self.first_needed.get_or_init(|| lookup);
     }
 
     /// Seals and compacts a partition here and on its in-sync followers. Returns this replica's totals.
-    /// With `force`, it does not spare the records of uncopied dead letters.
+    /// With `force`, it does not spare what queues need.
     #[boxed]
     pub async fn compact_now(
         &self,
@@ -242,18 +241,20 @@ impl Replicas {
         let mut compaction = partition
             .with_log(move |log| log.compaction(cutoff))
             .await?;
-        if !is_requested && !compaction.is_due(appended_until, self.node.now()) {
-            return Ok(Ok(()));
+        if !is_requested {
+            if let Some(floor) = self.last_compaction_floor(PartitionKey::of(partition)) {
+                compaction.stop_before(floor);
+            }
+            if !compaction.is_due(appended_until, self.node.now()) {
+                return Ok(Ok(()));
+            }
         }
-        let lookup = self
-            .first_uncopied
-            .get()
-            .filter(|_| trigger != Trigger::Forced)
-            .map(|it| it(PartitionKey::of(partition)));
-        match OptionFuture::from(lookup).await.flatten() {
-            Some(first) => compaction.stop_before(first),
-            None if is_requested => {}
-            None => return Ok(Ok(())),
+        if trigger != Trigger::Forced {
+            let lookup = self.first_needed.get().map(|it| it(partition.clone()));
+            let Some(first) = OptionFuture::from(lookup).await.flatten() else {
+                return Ok(Ok(()));
+            };
+            compaction.stop_before(first);
         }
         // Only now: a copy that starts later includes all that this run looks at.
         let deadline = Instant::now() + KEPT_TIMEOUT;
@@ -354,6 +355,12 @@ impl LogOwner for Owner {
 
     fn is_stopping(&self) -> bool {
         self.stop.is_cancelled()
+    }
+
+    fn needs_append_times(&self) -> bool {
+        let topic = self.node.find_topic(&self.partition.name().topic);
+        let has_several = topic.is_some_and(|it| 1 < it.partitions.len());
+        has_several && self.node.allows(Capability::KeptAppendTimes)
     }
 
     fn install(&self, segment: Recompressed) -> Result<bool, StorageError> {

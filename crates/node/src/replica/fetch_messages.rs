@@ -1,7 +1,7 @@
 //! The messages of a replication stream.
 //!
-//! A write to a quiet partition takes four of them. From cluster level 6 they are *compact*: JSON arrays in the order of
-//! the fields, which serde reads into the same types. That order is therefore part of the protocol.
+//! A write to a quiet partition takes four of them, so they are *compact*: JSON arrays in the order of the fields, which
+//! serde reads into the same types. That order is therefore part of the protocol.
 
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
@@ -12,14 +12,14 @@ use pilgrimage_core::replication::{Fetch, FetchAnswer};
 use pilgrimage_storage::{Gap, Horizon};
 
 /// One follower's request in the stream.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
 pub(super) struct FetchRequest {
     pub(super) key: PartitionKey,
     pub(super) fetch: Fetch,
     /// Whether an answer is wanted.
     pub(super) wants: bool,
-    /// Whether the follower takes several responses to a fetch (F7).
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    /// Says that the follower takes several responses to a fetch (F7), as all do. Leaders of 0.8.0 read it.
+    #[serde(default)]
     pub(super) pipelined: bool,
 }
 
@@ -48,10 +48,7 @@ pub(super) struct FetchResponse {
 }
 
 impl FetchRequest {
-    pub(super) fn put(&self, out: &mut BytesMut, is_compact: bool) -> Result<(), WireError> {
-        if !is_compact {
-            return put_message(out, self, &[]);
-        }
+    pub(super) fn put(&self, out: &mut BytesMut) -> Result<(), WireError> {
         let key = (self.key.topic, self.key.partition);
         put_message(
             out,
@@ -62,15 +59,7 @@ impl FetchRequest {
 }
 
 impl FetchResponse {
-    pub(super) fn put(
-        &self,
-        out: &mut BytesMut,
-        bytes: &[u8],
-        is_compact: bool,
-    ) -> Result<(), WireError> {
-        if !is_compact {
-            return put_message(out, self, bytes);
-        }
+    pub(super) fn put(&self, out: &mut BytesMut, bytes: &[u8]) -> Result<(), WireError> {
         let Self {
             key,
             fetch,
@@ -128,22 +117,15 @@ mod tests {
     }
 
     #[test]
-    fn both_forms_of_a_request_mean_the_same_and_do_not_change() {
-        let compact = format!("[{KEY},{FETCH},true,false]");
+    fn the_bytes_of_a_request_do_not_change() {
+        let compact = format!("[{KEY},{FETCH},false,true]");
         let request: FetchRequest = serde_json::from_str(&compact).unwrap();
-        assert_eq!(json(|out| request.put(out, true)), compact);
-        assert_eq!(
-            json(|out| request.put(out, false)),
-            concat!(
-                r#"{"key":{"topic":"00000000-0000-0000-0000-00000000000b","partition":12},"#,
-                r#""fetch":{"node":1,"incarnation":2,"generation":3,"leader_epoch":4,"fetch_offset":5,"last_epoch":6,"#,
-                r#""durable_offset":7,"high_watermark":8,"log_start":9,"round":10},"wants":true}"#
-            )
-        );
+        assert_eq!((request.wants, request.pipelined), (false, true));
+        assert_eq!(json(|out| request.put(out)), compact);
     }
 
     #[test]
-    fn both_forms_of_a_response_mean_the_same_and_do_not_change() {
+    fn the_bytes_of_a_response_do_not_change() {
         let answer = r#"{"ok":{"high_watermark":13,"log_start":14}}"#;
         for (flags, expected) in [
             ("true,15,null,null,false,false", [true, false, false]),
@@ -156,15 +138,13 @@ mod tests {
                 [response.begins_chain, response.ahead, response.continues],
                 expected
             );
-            assert_eq!(json(|out| response.put(out, &[], true)), compact);
+            assert_eq!(json(|out| response.put(out, &[])), compact);
             response.horizon = Some(Horizon::default());
-            for is_compact in [false, true] {
-                let sent = json(|out| response.put(out, &[], is_compact));
-                assert_eq!(
-                    serde_json::from_str::<FetchResponse>(&sent).unwrap(),
-                    response
-                );
-            }
+            let sent = json(|out| response.put(out, &[]));
+            assert_eq!(
+                serde_json::from_str::<FetchResponse>(&sent).unwrap(),
+                response
+            );
         }
     }
 }

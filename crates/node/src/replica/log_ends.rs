@@ -17,8 +17,7 @@ use pilgrimage_core::replication::heir;
 use pilgrimage_core::replication::restore::awaits_election;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
-    Capability, Durability, Incarnation, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord,
-    TopicId,
+    Durability, Incarnation, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord, TopicId,
 };
 use pilgrimage_metadata::{Command, Heirs};
 use pilgrimage_storage::ReadError;
@@ -149,10 +148,7 @@ impl Replicas {
     ) -> BTreeMap<NodeId, Extent> {
         let key = PartitionKey { topic, partition };
         // C4: a trim of a former leader must not commit once new records may take its offsets.
-        if record.leader.is_none()
-            && !awaits_election(record)
-            && self.node.allows(Capability::FinalTrims)
-        {
+        if record.leader.is_none() && !awaits_election(record) {
             let fenced = self
                 .node
                 .commit_start(key, record.leader_epoch, Offset::ZERO);

@@ -21,7 +21,7 @@ pub mod testing;
 mod trims;
 
 pub use compaction::CompactReplica;
-pub use compaction::FirstUncopied;
+pub use compaction::FirstNeeded;
 pub use compaction::GetHorizon;
 pub(crate) use log_dirs::{log_options, segment_ms};
 pub use log_ends::AskExtent;
@@ -30,7 +30,7 @@ pub use repair::open_range;
 pub use repair::{DamageState, DamagedRange};
 pub use repair_source::Lacking;
 pub use replication_stream::REPLICATE;
-pub use retention::Needed;
+pub use retention::{Floor, Needed};
 pub use scrub::Compare;
 pub use scrub::CompareRecords;
 
@@ -75,7 +75,7 @@ pub struct Replicas {
     /// Whether producers wait for followers of partitions that are led here.
     live: Live,
     retention_floor: watch::Sender<Known>,
-    first_uncopied: OnceLock<FirstUncopied>,
+    first_needed: OnceLock<FirstNeeded>,
     /// The one permit for compaction and recompression.
     compressors: Arc<Semaphore>,
 }
@@ -127,7 +127,7 @@ impl Replicas {
             copying: Arc::new(Semaphore::new(node.memory().replication() / 1024)),
             live: Live::default(),
             retention_floor: watch::Sender::default(),
-            first_uncopied: OnceLock::new(),
+            first_needed: OnceLock::new(),
             compressors: Arc::new(Semaphore::new(1)),
         });
         let storage = &node.options().storage;
@@ -186,7 +186,7 @@ impl Replicas {
         &self.keys
     }
 
-    /// Takes the offsets from which queues still need records; retention stops there.
+    /// Takes the offsets from which queues still need records; retention and compaction stop there.
     pub fn retention_floor(&self) -> &watch::Sender<Known> {
         &self.retention_floor
     }

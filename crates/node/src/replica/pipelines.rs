@@ -41,7 +41,7 @@ impl Pipelines {
         let (mut pipelines, key) = (self.lock(), PartitionKey::of(to));
         if !pipelines.contains_key(&key) {
             if !wants {
-                // The fetch that is outstanding may be from before the cluster level was raised.
+                // Only a fetch begins a pipeline.
                 return to.fetch(fetch, wants, session);
             }
             if pipelines.len() == pipelines.capacity() {

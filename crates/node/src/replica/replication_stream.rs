@@ -18,14 +18,14 @@ use tokio::time::Instant;
 use super::Replicas;
 use super::fetch_messages::{FetchRequest, FetchResponse};
 use super::pipelines::{Pipelines, records_of};
+use crate::node::Space;
 use crate::node::rpc::{Messages, PartitionKey, body, frame};
-use crate::node::{Node, Space};
 use crate::partition::{Heard, PartitionHandle, Ready, Request, Upstream};
 use pilgrimage_account::Budget;
 use pilgrimage_cluster::{Body, Lane, WireError};
 use pilgrimage_core::replication::pipeline::{Link, Response};
 use pilgrimage_core::replication::{Fetch, FetchAnswer};
-use pilgrimage_core::types::{Capability, NodeId};
+use pilgrimage_core::types::NodeId;
 use pilgrimage_storage::{ReadError, ReplicaBatches};
 
 /// Bytes of records in one answer.
@@ -112,7 +112,7 @@ async fn stream(
         requests,
     };
     let mut joined: BTreeMap<PartitionKey, PartitionHandle> = BTreeMap::new();
-    let sending = send_requests(asked, outgoing, &replicas.node);
+    let sending = send_requests(asked, outgoing, &space);
     tokio::pin!(sending);
     partitions.mark_changed();
     let ended = loop {
@@ -194,9 +194,8 @@ fn is_kept_out(disk: &Space, partition: &PartitionHandle) -> bool {
 async fn send_requests(
     mut asked: mpsc::UnboundedReceiver<Request>,
     outgoing: mpsc::Sender<Bytes>,
-    node: &Node,
+    disk: &Space,
 ) -> Result<(), WireError> {
-    let (disk, mut form) = (node.space(), Form::default());
     // D3: the last room on the disk is for what the cluster itself must remember. A copy that asks for
     // nothing falls out of the in-sync set.
     let mut held = VecDeque::<Request>::new();
@@ -206,14 +205,13 @@ async fn send_requests(
         let mut out = BytesMut::new();
         tokio::select! {
             Some(first) = asked.recv() => {
-                form.raise(node);
                 // Partitions that shared the flush join the frame.
                 tokio::task::yield_now().await;
                 let mut next = Some(first);
                 while let Some(request) = next {
                     let is_held = request.wants && is_kept_out(disk, &request.from);
                     // F4: the position goes out in any case, because a commit may wait for it.
-                    put(&mut out, &request, request.wants && !is_held, form)?;
+                    put(&mut out, &request, request.wants && !is_held)?;
                     if request.wants {
                         // Sent after this one, an older fetch would replace it on the leader.
                         held.retain(|other| !other.from.is_same(&request.from));
@@ -228,7 +226,7 @@ async fn send_requests(
                 // One goes all the same: what the leader has deleted is deleted here, too.
                 let due = if disk.is_used_up() { 1 } else { held.len() };
                 for request in held.drain(..due) {
-                    put(&mut out, &request, true, form)?;
+                    put(&mut out, &request, true)?;
                 }
             }
             else => return Ok(()),
@@ -239,29 +237,14 @@ async fn send_requests(
     }
 }
 
-/// What the cluster's level allows on a stream.
-#[derive(Default, Clone, Copy)]
-struct Form {
-    is_pipelined: bool,
-    is_compact: bool,
-}
-
-impl Form {
-    /// The level never falls, so the metadata is consulted only until it allows everything.
-    fn raise(&mut self, node: &Node) {
-        self.is_pipelined = self.is_pipelined || node.allows(Capability::PipelinedFetches);
-        self.is_compact = self.is_compact || node.allows(Capability::CompactFetches);
-    }
-}
-
-fn put(out: &mut BytesMut, request: &Request, wants: bool, form: Form) -> Result<(), WireError> {
+fn put(out: &mut BytesMut, request: &Request, wants: bool) -> Result<(), WireError> {
     let message = FetchRequest {
         key: PartitionKey::of(&request.from),
         fetch: request.fetch,
         wants,
-        pipelined: form.is_pipelined,
+        pipelined: true,
     };
-    message.put(out, form.is_compact)
+    message.put(out)
 }
 
 async fn hear(
@@ -283,16 +266,10 @@ async fn hear(
             return;
         };
         let FetchRequest {
-            key,
-            fetch,
-            wants,
-            pipelined,
+            key, fetch, wants, ..
         } = request;
         if let Some(handle) = replicas.node.hosted(key) {
-            match pipelined {
-                true => pipelines.on_request(&replicas.node, &handle, fetch, wants),
-                false => handle.fetch(fetch, wants, session.clone()),
-            }
+            pipelines.on_request(&replicas.node, &handle, fetch, wants);
             continue;
         }
         // Not here yet, or not any more: the follower asks again once it knows more.
@@ -323,7 +300,7 @@ async fn tell(
     outgoing: mpsc::Sender<Bytes>,
 ) {
     let stop = replicas.node.tasks().stopping();
-    let (mut turns, mut form) = (Turns::default(), Form::default());
+    let mut turns = Turns::default();
     loop {
         let mut next = tokio::select! {
             () = stop.cancelled() => return,
@@ -337,14 +314,10 @@ async fn tell(
             // Partitions that share the flush join the frame.
             tokio::task::yield_now().await;
         }
-        form.raise(&replicas.node);
         let mut out = BytesMut::new();
         let mut snapshot_bytes = 0;
         while let Some(answer) = next.take() {
-            match replicas
-                .put_answer(&mut out, answer, &pipelines, form)
-                .await
-            {
+            match replicas.put_answer(&mut out, answer, &pipelines).await {
                 Ok(bytes) => snapshot_bytes += bytes,
                 Err(_) => return,
             }
@@ -396,7 +369,6 @@ impl Replicas {
         out: &mut BytesMut,
         ready: Ready,
         pipelines: &Pipelines,
-        form: Form,
     ) -> Result<usize, WireError> {
         let Ready {
             from,
@@ -444,7 +416,7 @@ impl Replicas {
             true => batches.batches,
             false => [batches.producers, batches.batches].concat().into(),
         };
-        response.put(out, &bytes, form.is_compact)?;
+        response.put(out, &bytes)?;
         Ok(snapshot_bytes)
     }
 

@@ -14,12 +14,13 @@ use uuid::Uuid;
 use super::cut::{Extent, Extents, HOLD_TIMEOUT, Step};
 use super::restore_point::RestorePoint;
 use super::source::LocalSource;
+use super::untiered::without_deleted;
 use super::{Tiering, is_groups};
 use crate::node::rpc::{Ask, FETCH_BYTES, NotLeader, PartitionKey, ask, bare};
 use crate::replica::segment_ms;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tier::Pointer;
-use pilgrimage_core::types::{Capability, Code, FetchPosition, LeaderEpoch, Offset, Partition};
+use pilgrimage_core::types::{Code, FetchPosition, LeaderEpoch, Offset, Partition};
 use pilgrimage_metadata::TopicEntry;
 use pilgrimage_metadata::tier::{CLAIM, pointer_entry};
 use pilgrimage_storage::{Horizon, KeySource, ReadError};
@@ -186,6 +187,13 @@ impl Tiering {
             );
             return bare(Ok(Err(StoreError::Interrupted(why))));
         }
+        let chunk = match chunk {
+            Ok(chunk) => match without_deleted(&self.node, &handle, chunk, |_, _| false).await {
+                Ok(chunk) => Ok(chunk),
+                Err(error) => return bare(Ok(Err(error))),
+            },
+            failed => failed,
+        };
         match chunk {
             Ok(Chunk::Batches(batches, horizon)) => (Ok(Ok(Found::Batches(horizon))), batches),
             Ok(Chunk::Gap(end)) => bare(Ok(Ok(Found::Lost { end }))),
@@ -199,10 +207,6 @@ impl Tiering {
 
     /// Cuts the logs, and starts to stream them.
     pub async fn backup(self: &Arc<Self>) -> Result<Backup, ObjectStoreError> {
-        self.node
-            .require(Capability::ObjectStorage, "a backup of a running cluster")
-            .await
-            .map_err(|it| ObjectStoreError::new(Code::Conflict, it.to_string()))?;
         let busy = |_| {
             ObjectStoreError::new(
                 Code::Overloaded,

@@ -15,7 +15,7 @@ use crate::node::rpc::ask;
 use crate::node::{CatalogError, OpenError, blocking};
 use pilgrimage_cluster::{Probe, reachable};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, InvalidSettings};
+use pilgrimage_core::types::InvalidSettings;
 use pilgrimage_metadata::tier::{CLAIM, STATUS, entry};
 use pilgrimage_metadata::{Catalog, CatalogEntry, View};
 use pilgrimage_tier::claim::{self, Claim};
@@ -26,6 +26,8 @@ pub(crate) const LACKS_STORE: &str =
     "the cluster keeps records in an object store: start this node with the same --object-store";
 pub(super) const IS_USED: &str = "it holds another cluster's data. To rebuild that cluster, start a node with \
     --restore and an empty --storage; for a new cluster, use an empty bucket or prefix";
+pub(crate) const IS_OUTDATED: &str = "the object store has a newer restore point than this storage: start a node with \
+    --restore and an empty --storage instead";
 /// How long others share a check that found the store unavailable. Each would otherwise wait for its own timeout.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -91,13 +93,13 @@ pub(crate) async fn reclaim(
     // Older metadata may point to swept objects, and its own sweeps would delete newer ones.
     let generation = own.generation;
     let check = || async move {
-        match Some(Name { generation, applied }) < restore_points::latest(bucket).await? {
+        match Some(Name {
+            generation,
+            applied,
+        }) < restore_points::latest(bucket).await?
+        {
             false => Ok(()),
-            true => Err(StoreError::Refused(
-                "the object store has a newer restore point than this storage: start a node with --restore and \
-                 an empty --storage instead"
-                    .into(),
-            )),
+            true => Err(StoreError::Refused(IS_OUTDATED.into())),
         }
     };
     retry.run(check).await?;
@@ -140,6 +142,22 @@ impl Tiering {
         Ok(())
     }
 
+    /// B5: the number of commands in the cluster's latest restore point, if this node has applied fewer. None if the
+    /// store cannot tell at once, or is about to be taken back.
+    #[boxed]
+    pub(crate) async fn commands_ahead(&self) -> Option<u64> {
+        let (claim, options) = (self.current_claim()?, self.options.as_ref()?);
+        let look = async {
+            let bucket = self.bucket().ok()?;
+            let latest = restore_points::latest(bucket).await.ok()??;
+            let is_ahead = latest.generation == claim.generation
+                && options.reclaim_generation != Some(claim.generation)
+                && self.node.view().applied < latest.applied;
+            (is_ahead && claim.confirm(bucket).await.is_ok()).then_some(latest.applied)
+        };
+        tokio::time::timeout(PEER_TIMEOUT, look).await.ok()?
+    }
+
     /// The cluster's claim, if it uses a store.
     pub fn current_claim(&self) -> Option<Claim> {
         self.node.store().catalog().parsed(CLAIM)
@@ -176,7 +194,7 @@ impl Tiering {
     }
 
     /// Refuses to restore the `saved` cluster if this node was its member, and another member still runs. A node with
-    /// another name and address is taken to rehearse on a copy of the bucket.
+    /// another name and address may be rehearsing on a copy of the bucket, which the heartbeats tell.
     pub(super) async fn refuse_if_running(&self, saved: &View) -> Result<(), StoreError> {
         let options = self.node.options();
         let listens = options.cluster.listen.map(|it| reachable(it).to_string());
@@ -209,9 +227,7 @@ impl Tiering {
     /// Makes the store the cluster's. Waits for offline nodes too: without the store they could not start again.
     pub(super) async fn claim(&self) -> Result<(), StoreError> {
         let claimed = self.try_claim().await;
-        if let Err(error @ StoreError::Interrupted(_)) = &claimed
-            && self.node.allows(Capability::ObjectStorage)
-        {
+        if let Err(error @ StoreError::Interrupted(_)) = &claimed {
             self.record(None, Some(error.clone())).await;
         }
         claimed
@@ -225,8 +241,6 @@ impl Tiering {
             StoreError::Interrupted(format!("the object store is not in use yet: {why}"))
         };
         let view = node.view();
-        let allowed = view.catalog.require(Capability::ObjectStorage, "it");
-        allowed.map_err(|it| waits(it.to_string()))?;
         let others = view
             .nodes()
             .filter(|other| other.id != node.id() && !view.is_given_up(other.id));

@@ -103,6 +103,7 @@ impl FinalUpload {
             }
             _ => None,
         };
+        self.tiering.end_heartbeats().await;
     }
 
     /// Other nodes may forward records after the round. Those in replicated partitions are theirs to upload.

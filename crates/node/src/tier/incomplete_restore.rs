@@ -6,7 +6,6 @@ use pilgrimage_core::types::{Timestamp, TopicName};
 use pilgrimage_metadata::tier::entry;
 use pilgrimage_metadata::{Catalog, CatalogEntry};
 
-/// Older binaries ignore this entry.
 const KEY: &str = "tier/incomplete-restore";
 /// Topics that are stored by name.
 const NAMED: usize = 100;

@@ -5,6 +5,7 @@ mod backup;
 mod claim;
 mod cut;
 mod final_upload;
+mod heartbeat;
 mod incomplete_restore;
 mod repair;
 mod restore;
@@ -18,7 +19,7 @@ mod upload;
 
 pub use backup::{Backup, ReadStored};
 pub use claim::{CheckClaim, open_bucket};
-pub(crate) use claim::{LACKS_STORE, reclaim};
+pub(crate) use claim::{IS_OUTDATED, LACKS_STORE, reclaim};
 pub use cut::Cut;
 pub use final_upload::FinalUpload;
 pub use incomplete_restore::IncompleteRestore;
@@ -38,6 +39,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 
 use self::claim::Confirmation;
 use self::cut::Holds;
+use self::heartbeat::Heartbeat;
 use self::repair::Incomplete;
 use self::upload::Undelivered;
 use crate::coordinator;
@@ -71,8 +73,9 @@ pub struct Tiering {
     node: Arc<Node>,
     replicas: Arc<Replicas>,
     options: Option<ObjectStoreOptions>,
-    skip_ids: SkipIds,
+    pub(crate) skip_ids: SkipIds,
     confirmation: Confirmation,
+    heartbeat: Heartbeat,
     uploads: Semaphore,
     large_objects: Semaphore,
     /// One round at a time, of those that this node runs.
@@ -109,6 +112,7 @@ impl Tiering {
             options,
             skip_ids,
             confirmation: Confirmation::default(),
+            heartbeat: Heartbeat::default(),
             uploads: Semaphore::new(node.memory().concurrency(1 << 20, UPLOADS)),
             large_objects: Semaphore::new(node.memory().concurrency(16 << 20, LARGE_OBJECTS)),
             rounds: Semaphore::new(1),
@@ -134,6 +138,10 @@ impl Tiering {
         self.spawn("tier-upkeep", self.clone().run_upkeep());
         if let Some(options) = &self.options {
             self.spawn("rounds", self.clone().run_rounds(options.upload_interval));
+            self.spawn(
+                "tier-heartbeats",
+                self.clone().run_heartbeats(options.upload_interval),
+            );
             self.spawn("sweeps", self.clone().run_sweeps(options.upload_interval));
         }
     }

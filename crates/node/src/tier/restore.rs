@@ -19,11 +19,11 @@ use crate::node::{
 };
 use crate::partition::{chain, snapshot_capacity};
 use crate::replica::log_options;
-use pilgrimage_core::auth::directory::{self, REVISION, SIGNING_KEY};
+use pilgrimage_core::auth::directory::{REVISION, SIGNING_KEY};
 use pilgrimage_core::record::seal::random;
 use pilgrimage_core::tasks::{Tasks, boxed};
 use pilgrimage_core::tier::Pointer;
-use pilgrimage_core::types::{Capability, Code, Offset, PartitionRecord, Timestamp, TopicName};
+use pilgrimage_core::types::{Code, Offset, PartitionRecord, Timestamp, TopicName};
 use pilgrimage_metadata::data_keys::SESSION_KEY;
 use pilgrimage_metadata::restore::{Backup, Restore};
 use pilgrimage_metadata::tier::{CLAIM, STATUS, entry, pointer_entry};
@@ -31,7 +31,9 @@ use pilgrimage_metadata::{Catalog, CatalogEntry, Export, MasterKeys, Store, View
 use pilgrimage_storage::deduplication::DeduplicationMemory;
 use pilgrimage_storage::{FileCache, KeySource, LogOptions, PartitionLog, StdDisk};
 use pilgrimage_tier::seed::{Seeding, Step};
-use pilgrimage_tier::{Bucket, Dir, ObjectStoreError, Reader, RemoteLog, Retry, StoreError, claim};
+use pilgrimage_tier::{
+    Bucket, Dir, ObjectStoreError, Reader, RemoteLog, Retry, StoreError, claim, heartbeats,
+};
 
 /// More epochs than a partition goes through in years.
 const MIN_SKIP: u32 = 100_000;
@@ -50,7 +52,7 @@ pub type SkipIds = fn(&Catalog, u32) -> Vec<CatalogEntry>;
 
 /// B3: how many numbers a restore skips.
 pub(crate) fn random_skip() -> u32 {
-    MIN_SKIP + Uuid::new_v4().as_fields().0 % RANDOM_SKIP
+    MIN_SKIP + rand::random_range(0..RANDOM_SKIP)
 }
 
 /// What was restored from a backup.
@@ -110,6 +112,8 @@ struct Logs<'a> {
     masters: Option<Arc<MasterKeys>>,
     /// Whether the cluster goes on with this store, which can then keep the older records.
     keeps_store: bool,
+    /// Whether to go on without missing or corrupt objects.
+    accepts_loss: bool,
     /// Is told the bytes written so far.
     progress: &'a (dyn Fn(u64) + Send + Sync),
 }
@@ -134,8 +138,6 @@ impl Logs<'_> {
             self.storage,
             restore_time,
         );
-        let extends_snapshots = view.catalog.allows(Capability::ExtendedSnapshots);
-        memory.extend_snapshots_if(move || extends_snapshots);
         let mut all = Vec::new();
         for topic in view.topics() {
             let is_tiered = self.keeps_store && view.catalog.stored_tier_of(topic.id).tiered;
@@ -169,12 +171,14 @@ impl Logs<'_> {
                         upload: &pointer.upload,
                         keys,
                     };
+                    let lacks_objects = self.lacks_objects(log, pointer.start).await?;
                     let mut seeding = Seeding::new(log, pointer.start, is_whole)
                         .filling_with(coordinator::filler().filter(|_| is_groups(&topic.name)));
                     let log_start = self
                         .write_log(dir, options, memory, &mut seeding, done)
                         .await?;
-                    let incomplete = seeding.has_skipped().then(|| topic.name.clone());
+                    let incomplete =
+                        (lacks_objects || seeding.has_skipped()).then(|| topic.name.clone());
                     // O3: from the first request on, settings must respect the records that stay in the store.
                     let restored = Pointer {
                         local_start: pointer.local_start.max(log_start),
@@ -208,14 +212,30 @@ impl Logs<'_> {
         Ok((done.load(Ordering::Relaxed), incomplete))
     }
 
-    async fn next_step(&self, seeding: &mut Seeding<'_>) -> Result<Option<Step>, StoreError> {
-        // A bucket may be all that is left of a cluster. Of backups there are others.
+    /// Also finds those that the log is not made of, because their records stay in the store.
+    async fn lacks_objects(&self, log: RemoteLog<'_>, start: Offset) -> Result<bool, StoreError> {
         if !self.keeps_store {
-            return seeding.next().await;
+            return Ok(false);
         }
-        let mut retry = Retry::outlasting(OUTAGE);
+        let mut missing = Retry::outlasting(OUTAGE).run(|| log.missing(start)).await?;
+        match missing.pop() {
+            Some(object) if !self.accepts_loss => Err(StoreError::Missing(object.path)),
+            object => Ok(object.is_some()),
+        }
+    }
+
+    async fn next_step(&self, seeding: &mut Seeding<'_>) -> Result<Option<Step>, StoreError> {
+        let mut retry = Retry::outlasting(if self.keeps_store {
+            OUTAGE
+        } else {
+            Duration::ZERO
+        });
         loop {
-            match seeding.next_or_skip().await {
+            let step = match self.accepts_loss {
+                true => seeding.next_or_skip().await,
+                false => seeding.next().await,
+            };
+            match step {
                 Err(error) => retry.back_off(error).await?,
                 step => return step,
             }
@@ -268,7 +288,7 @@ async fn install(
     let (catalog, skip) = (metadata.view().catalog.clone(), random_skip());
     entries.extend(skip_ids(&catalog, skip));
     if catalog.get(REVISION).is_some() && catalog.get(SESSION_KEY).is_none() {
-        entries.push(entry(SIGNING_KEY, &directory::hex(&random::<32>())));
+        entries.push(entry(SIGNING_KEY, &hex::encode(random::<32>())));
     }
     let backup = Backup {
         present: BTreeSet::from([store.node()]),
@@ -318,7 +338,8 @@ impl Tiering {
             match options.restore {
                 true => {
                     let point = RestorePoint::read(bucket, masters, NO_RESTORE_POINT).await?;
-                    self.refuse_if_running(point.metadata.view()).await
+                    self.refuse_if_running(point.metadata.view()).await?;
+                    self.check_abandoned().await
                 }
                 false if claim::is_used(bucket).await? => Err(StoreError::Refused(IS_USED.into())),
                 false => Ok(()),
@@ -347,12 +368,12 @@ impl Tiering {
             if self.node.view().applied != 0 || !store.is_leader() {
                 return Ok(());
             }
-            self.restore().await
+            self.restore(options.accept_data_loss).await
         };
         restored.await.map_err(|error| unusable(options, error))
     }
 
-    async fn restore(&self) -> Result<(), StoreError> {
+    async fn restore(&self, accepts_loss: bool) -> Result<(), StoreError> {
         let (bucket, options, masters) = (
             self.bucket()?,
             self.node.options(),
@@ -362,7 +383,9 @@ impl Tiering {
         let read = || RestorePoint::read(bucket, masters.clone(), NO_RESTORE_POINT);
         // A wrong master key must not fence the cluster that has the store.
         retry.run(read).await?;
+        self.check_abandoned().await?;
         let claim = retry.run(|| claim::take_over(bucket)).await?;
+        retry.run(|| heartbeats::delete_all(bucket)).await?;
         let mut point = retry.run(read).await?;
         options
             .waits
@@ -376,9 +399,17 @@ impl Tiering {
             storage: &options.storage,
             masters,
             keeps_store: true,
+            accepts_loss,
             progress: &drop,
         };
-        let (_, incomplete) = logs.write(&mut point.metadata).await?;
+        let written = logs.write(&mut point.metadata).await;
+        let (_, incomplete) = written.map_err(|error| match error.bad_object() {
+            Some(path) => StoreError::Refused(format!(
+                "its object {path} is missing or corrupt. Put it back and start again, or add --accept-data-loss to \
+                 restore without the records of such objects"
+            )),
+            None => error,
+        })?;
         let incomplete = IncompleteRestore::new(self.node.now(), incomplete);
         hold_retention(&options.storage, point.taken_at, point.hold).await?;
         let status = RoundStatus {
@@ -393,10 +424,6 @@ impl Tiering {
         tracing::warn!(
             age_s,
             "restored the cluster from the object store: whatever was not uploaded is lost"
-        );
-        tracing::warn!(
-            "this cluster has taken the bucket over: if the original still runs, it uploads nothing until it takes \
-             the bucket back with --reclaim-generation"
         );
         if let Some(IncompleteRestore { partitions, .. }) = incomplete {
             tracing::error!(
@@ -461,6 +488,7 @@ pub async fn restore_backup(
         storage,
         masters,
         keeps_store: false,
+        accepts_loss: false,
         progress: &progress,
     };
     let restored = async {

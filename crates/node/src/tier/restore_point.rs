@@ -24,7 +24,7 @@ const CONTEXT: &str = "restore-point";
 #[derive(Serialize, Deserialize)]
 pub(super) struct RestorePoint {
     pub(super) taken_at: Timestamp,
-    /// The hold on deletion by age at that time. Older versions ignore it.
+    /// The hold on deletion by age at that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) hold: Option<Hold>,
     pub(super) metadata: Export,

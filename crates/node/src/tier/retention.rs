@@ -261,7 +261,7 @@ impl Tiering {
                 }
             }
         }
-        handle.trim_log(before).await?;
+        handle.trim(before).await?;
         self.wake.notify_one();
         Ok(handle.start())
     }

@@ -1,5 +1,5 @@
-//! Keeps the records of untiered topics out of the uploads of `__groups`, whose decisions hold the batches of
-//! transactions (PROTOCOL O11).
+//! Keeps the records of deleted topics out of the copies of `__groups`, whose decisions hold the batches of
+//! transactions, and those of untiered topics out of its uploads (PROTOCOL O11).
 
 use std::error::Error;
 use std::ops::Range;
@@ -12,6 +12,7 @@ use super::restore_point::off_thread;
 use super::source::LocalSource;
 use crate::coordinator::redact;
 use crate::node::Node;
+use crate::partition::PartitionHandle;
 use pilgrimage_core::record::{Batch, Span};
 use pilgrimage_core::types::{Offset, TopicId};
 use pilgrimage_metadata::View;
@@ -28,21 +29,9 @@ pub(super) struct WithoutUntiered<'a> {
 #[async_trait]
 impl Source for WithoutUntiered<'_> {
     async fn read(&self, offsets: Range<Offset>, max_bytes: usize) -> Result<Chunk, StoreError> {
-        let handle = self.local.handle;
-        let (batches, horizon) = match self.local.read(offsets, max_bytes).await? {
-            Chunk::Batches(batches, horizon) if is_groups(&handle.name().topic) => {
-                (batches, horizon)
-            }
-            chunk => return Ok(chunk),
-        };
-        // From here on, a topic that the batches name and the view lacks was deleted.
-        let is_current = self.node.store().read_barrier().await;
-        is_current.map_err(StoreError::interrupted)?;
-        let (reader, view) = (handle.reader().clone(), self.node.view());
-        let redacted = off_thread(move || {
-            redact_batches(batches, &reader, &view).map_err(StoreError::interrupted)
-        });
-        Ok(Chunk::Batches(redacted.await?, horizon))
+        let chunk = self.local.read(offsets, max_bytes).await?;
+        let is_untiered = |view: &View, id| !view.catalog.stored_tier_of(id).tiered;
+        without_deleted(self.node, self.local.handle, chunk, is_untiered).await
     }
 
     fn first_open_transaction(&self) -> Option<Offset> {
@@ -54,14 +43,34 @@ impl Source for WithoutUntiered<'_> {
     }
 }
 
-/// Rewrites the batches that hold records of untiered or deleted topics. Offsets and the chain stay as they are.
+/// A chunk of `handle`'s log without the parts for topics that are deleted, or that `also_hides` selects.
+pub(super) async fn without_deleted(
+    node: &Node,
+    handle: &PartitionHandle,
+    chunk: Chunk,
+    also_hides: fn(&View, TopicId) -> bool,
+) -> Result<Chunk, StoreError> {
+    let (batches, horizon) = match chunk {
+        Chunk::Batches(batches, horizon) if is_groups(&handle.name().topic) => (batches, horizon),
+        chunk => return Ok(chunk),
+    };
+    // From here on, a topic that the batches name and the view lacks was deleted.
+    let is_current = node.store().read_barrier().await;
+    is_current.map_err(StoreError::interrupted)?;
+    let (reader, view) = (handle.reader().clone(), node.view());
+    let redacted = off_thread(move || {
+        let is_hidden = |id| view.topic_by_id(id).is_none() || also_hides(&view, id);
+        redact_batches(batches, &reader, is_hidden).map_err(StoreError::interrupted)
+    });
+    Ok(Chunk::Batches(redacted.await?, horizon))
+}
+
+/// Rewrites the batches that hold records of hidden topics. Offsets and the chain stay as they are.
 fn redact_batches(
     mut batches: Bytes,
     reader: &LogReader,
-    view: &View,
+    is_hidden: impl Fn(TopicId) -> bool + Copy,
 ) -> Result<Bytes, Box<dyn Error>> {
-    let is_hidden =
-        |id: TopicId| view.topic_by_id(id).is_none() || !view.catalog.stored_tier_of(id).tiered;
     let mut result = BytesMut::with_capacity(batches.len());
     while !batches.is_empty() {
         let stored = Batch::take(&mut batches)?;

@@ -39,7 +39,7 @@ pub struct UploadLed {
     pub(super) partitions: Vec<PartitionKey>,
     /// The topic whose records should also leave the disk, as far as its limits say.
     pub(super) offloads: Option<TopicId>,
-    /// Whether the older objects are checked too, as those of `offloads` always are. Older versions ignore it.
+    /// Whether the older objects are checked too, as those of `offloads` always are.
     #[serde(default)]
     pub(super) verifies: bool,
 }

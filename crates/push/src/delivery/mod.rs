@@ -265,6 +265,10 @@ async fn serve(
             finish_if_answered(&mut runner).await;
         };
         tokio::join!(pausing, draining);
+        if definition.paused.is_some() && runner.is_none() {
+            let skipping = Box::pin(subscriptions.skip_while_paused(&definition));
+            ended.run_until_cancelled(skipping).await;
+        }
         ended.cancelled().await;
     }
     if let Some(runner) = runner {

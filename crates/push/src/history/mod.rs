@@ -1,4 +1,4 @@
-//! Keeps the attempts of all subscriptions in one internal topic, whose retention bounds them. From cluster level 6.
+//! Keeps the attempts of all subscriptions in one internal topic, whose retention bounds them.
 
 mod format;
 mod keys;

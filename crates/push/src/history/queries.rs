@@ -8,14 +8,10 @@ use super::search::{CLOCK_SLACK_MS, Place, Rank, Search};
 use crate::operations::invalid;
 use crate::store::Definition;
 use crate::{SubscriptionError, Subscriptions};
-use pilgrimage_api::v1::{
-    DeliveryAttempt, DeliveryAttemptFields, DeliveryAttempts, DeliveryAttemptsFields,
-};
+use pilgrimage_api::v1::{DeliveryAttempt, DeliveryAttempts};
 use pilgrimage_core::auth::Operation;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{
-    Capability, GroupName, Offset, Partition, Timestamp, TopicId, TopicName,
-};
+use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
 use pilgrimage_messaging::auth::Authenticated;
 use pilgrimage_messaging::definitions::Owned;
 use pilgrimage_messaging::{DelayedMessage, GroupError};
@@ -51,7 +47,7 @@ fn rank_of(page_token: &str) -> Option<Rank> {
 impl Subscriptions {
     fn to_attempt(&self, (rank, (place, row)): (Rank, (Place, Row))) -> DeliveryAttempt {
         let topic = self.node.topic_by_id(place.0);
-        DeliveryAttempt::from(DeliveryAttemptFields {
+        DeliveryAttempt {
             timestamp: rank.0,
             id: rank.1,
             topic: topic.map(|it| it.entry.name.to_string()),
@@ -64,7 +60,7 @@ impl Subscriptions {
             status: row.status,
             error: row.error,
             duration_ms: row.duration_ms,
-        })
+        }
     }
 
     /// A page of a subscription's attempts, newest first.
@@ -76,9 +72,6 @@ impl Subscriptions {
         request: AttemptSearch,
     ) -> Result<DeliveryAttempts, SubscriptionError> {
         let definition = self.definition(user, Operation::Describe, name).await?;
-        self.node
-            .require(Capability::DeliveryHistory, "keeping attempts")
-            .await?;
         let before = request.page_token.as_deref().map(|token| {
             let detail = "page_token is not the next_page_token of this list";
             rank_of(token).ok_or_else(|| invalid(detail))
@@ -106,11 +99,11 @@ impl Subscriptions {
         attempts.truncate(request.limit);
         self.add_keys(user, &mut attempts).await;
         let last = attempts.last().filter(|_| has_more);
-        Ok(DeliveryAttempts::from(DeliveryAttemptsFields {
+        Ok(DeliveryAttempts {
             next_page_token: last.map(|it| format!("{}.{}", it.timestamp, it.id)),
             kept_from: found.kept_from.map(|time| time.0),
             attempts,
-        }))
+        })
     }
 
     /// The attempts since a time of the subscriptions with these queues, for records of one topic. It checks no rights.

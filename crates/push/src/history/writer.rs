@@ -15,9 +15,7 @@ use crate::pending::Pending;
 use pilgrimage_api::v1::DeliveryAttempt;
 use pilgrimage_core::auth::ATTEMPTS_TOPIC;
 use pilgrimage_core::tasks::Tasks;
-use pilgrimage_core::types::{
-    Capability, Compression, Partition, TimestampType, TopicName, TopicPatch,
-};
+use pilgrimage_core::types::{Compression, Partition, TimestampType, TopicName, TopicPatch};
 use pilgrimage_messaging::budget::{Budget, Exhausted, Share};
 
 /// How long attempts collect before they are appended, unless there are many.
@@ -168,11 +166,9 @@ impl History {
                 bytes += next.memory.bytes();
                 taken.push(next);
             }
-            if self.node.allows(Capability::DeliveryHistory) {
-                // One after the other, so that only one of them creates the topic.
-                self.append(FAILED, &taken).await;
-                self.append(ACCEPTED, &taken).await;
-            }
+            // One after the other, so that only one of them creates the topic.
+            self.append(FAILED, &taken).await;
+            self.append(ACCEPTED, &taken).await;
             written.send_modify(|count| *count += taken.len());
         }
     }

@@ -8,7 +8,7 @@ use super::{PutSubscription, Result};
 use crate::webhook::sender::parse_url;
 use crate::webhook::signature;
 use crate::{Settings, Subscriptions};
-use pilgrimage_api::v1::{DryRunResult, SubscriptionPatch};
+use pilgrimage_api::v1::{DryRunResult, Loss, SubscriptionPatch};
 use pilgrimage_core::auth::Operation;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Secret};
@@ -28,14 +28,19 @@ fn as_sent(headers: &BTreeMap<String, Secret>) -> String {
 }
 
 impl Subscriptions {
-    /// Refuses what `put_subscription` would refuse now, apart from missing topics. Returns the present settings.
+    /// Refuses what `put_subscription` would refuse now, apart from missing topics. Returns the present settings, and
+    /// what the change gives up.
     #[boxed]
     pub async fn check_put(
         &self,
         user: Option<&Authenticated>,
         request: &PutSubscription,
-    ) -> Result<Option<Settings>> {
+    ) -> Result<(Option<Settings>, Vec<Loss>)> {
         let (before, draft, _) = self.validated(user, request).await?;
+        let losses = match &before {
+            Some(before) => self.losses(before, &draft).await?,
+            None => Vec::new(),
+        };
         let before = before.map(|it| it.settings);
         for topic in &draft.settings.topics {
             let is_known = before.as_ref().is_some_and(|it| it.topics.contains(topic));
@@ -47,7 +52,7 @@ impl Subscriptions {
                     .await?;
             }
         }
-        Ok(before)
+        Ok((before, losses))
     }
 
     pub async fn check_delete(&self, user: Option<&Authenticated>, name: &GroupName) -> Result<()> {

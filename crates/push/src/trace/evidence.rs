@@ -148,7 +148,7 @@ impl Evidence {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pilgrimage_api::v1::{ConsumerKind, DeliveryAttemptFields};
+    use pilgrimage_api::v1::{ConsumerKind, DeliveryAttempt};
 
     const NOW: Timestamp = Timestamp(1_000_000);
     const PLAIN: Evidence = Evidence {
@@ -166,8 +166,9 @@ mod tests {
     /// The endpoint's responses came long before the trace.
     fn refined(evidence: Evidence, reported: State, responses: &[u16]) -> State {
         let mut trace = ConsumerTrace::new(ConsumerKind::Subscription, "crm", reported);
-        trace.attempts.extend(responses.iter().map(|status| {
-            DeliveryAttempt::from(DeliveryAttemptFields {
+        trace
+            .attempts
+            .extend(responses.iter().map(|status| DeliveryAttempt {
                 timestamp: evidence.appended.0,
                 id: String::new(),
                 topic: None,
@@ -180,8 +181,7 @@ mod tests {
                 status: Some(*status),
                 error: (*status != 204).then(String::new),
                 duration_ms: 1,
-            })
-        }));
+            }));
         evidence.refine(&mut trace);
         trace.state
     }

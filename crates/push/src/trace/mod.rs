@@ -13,7 +13,7 @@ use crate::{Definition, SubscriptionError, Subscriptions};
 use pilgrimage_api::v1::{ConsumerKind, ConsumerTrace, MessageState};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Code, GroupName, Timestamp};
+use pilgrimage_core::types::{Code, GroupName, Timestamp};
 use pilgrimage_engine::queue::Status;
 use pilgrimage_messaging::auth::Authenticated;
 use pilgrimage_messaging::consumers::Admits;
@@ -55,9 +55,6 @@ impl Subscriptions {
         user: Option<&Authenticated>,
         request: &TraceRequest,
     ) -> Result<Traced, SubscriptionError> {
-        self.node
-            .require(Capability::MessageTraces, "a trace")
-            .await?;
         let may = |operation: Operation, resource: Resource| {
             user.is_none_or(|it| it.may(operation, &resource))
         };

@@ -21,7 +21,7 @@ pub struct Secrets {
     pub filter: SubscriptionFilter,
     #[serde(default, skip_serializing_if = "EventTypes::is_default")]
     pub event_types: EventTypes,
-    /// The replaced filters and event types that may still apply to pending records. From cluster level 6.
+    /// The replaced filters and event types that may still apply to pending records.
     #[serde(default, skip_serializing_if = "FilterHistory::is_empty")]
     pub(crate) earlier_filters: FilterHistory<Conditions>,
     pub signing: Secret,
@@ -72,25 +72,13 @@ impl Secrets {
         secret: Secret,
         previous_expiry: Option<Timestamp>,
         now: Timestamp,
-        may_keep_earlier: bool,
     ) -> Result<(), Refused> {
         let mut earlier = self.replaced(previous_expiry);
         earlier.retain(|(_, expiry)| now < *expiry);
-        let (max, limit) = match may_keep_earlier {
-            false => (
-                1,
-                "only one replaced secret can sign until the cluster's upgrade is finalized"
-                    .to_owned(),
-            ),
-            true => (
-                OVERLAPS,
-                format!("at most {OVERLAPS} replaced secrets can sign"),
-            ),
-        };
         let first_expiry = earlier.iter().map(|(_, expiry)| *expiry).min();
-        if let Some(expiry) = first_expiry.filter(|_| max <= earlier.len()) {
+        if let Some(expiry) = first_expiry.filter(|_| OVERLAPS <= earlier.len()) {
             let detail = format!(
-                "{limit}: rotate after {}, or with an overlap of 0s, which ends all overlaps",
+                "at most {OVERLAPS} replaced secrets can sign: rotate after {}, or with an overlap of 0s, which ends all overlaps",
                 expiry.rfc3339()
             );
             return Err(Refused::new("overlap", Code::Conflict, detail));
@@ -111,36 +99,24 @@ impl Secrets {
 mod tests {
     use super::*;
 
-    fn rotate(secrets: &mut Secrets, secret: &str, expiry: i64, now: i64, many: bool) -> bool {
-        let rotated = secrets.rotate(secret.into(), Some(Timestamp(expiry)), Timestamp(now), many);
+    fn rotate(secrets: &mut Secrets, secret: &str, expiry: i64, now: i64) -> bool {
+        let rotated = secrets.rotate(secret.into(), Some(Timestamp(expiry)), Timestamp(now));
         rotated.is_ok()
     }
 
     #[test]
     fn each_replaced_secret_keeps_its_own_expiry_and_their_number_is_bounded() {
         let mut secrets = Secrets::new("a".into());
-        assert!(rotate(&mut secrets, "b", 0, 0, true));
-        assert!(rotate(&mut secrets, "c", 100, 1, true));
-        assert!(rotate(&mut secrets, "d", 5, 5, true));
+        assert!(rotate(&mut secrets, "b", 0, 0));
+        assert!(rotate(&mut secrets, "c", 100, 1));
+        assert!(rotate(&mut secrets, "d", 5, 5));
         assert_eq!(
             secrets.replaced(Some(Timestamp(50))),
             [("c".into(), Timestamp(50)), ("a".into(), Timestamp(100))]
         );
-        let more = (0..OVERLAPS).filter(|_| rotate(&mut secrets, "e", 50, 6, true));
+        let more = (0..OVERLAPS).filter(|_| rotate(&mut secrets, "e", 50, 6));
         assert_eq!(more.count(), OVERLAPS - 2);
         secrets.revoke("f".into());
         assert!(secrets.replaced(Some(Timestamp(50))).is_empty());
-    }
-
-    #[test]
-    fn before_the_upgrade_is_finalized_overlaps_follow_each_other_in_the_old_format() {
-        let mut secrets = Secrets::new("a".into());
-        assert!(rotate(&mut secrets, "b", 0, 0, false));
-        assert!(!rotate(&mut secrets, "c", 100, 99, false));
-        assert!(rotate(&mut secrets, "d", 100, 100, false));
-        assert_eq!(
-            serde_json::to_string(&secrets).unwrap(),
-            r#"{"url":"","headers":{},"signing":"d","previous_signing":"b"}"#
-        );
     }
 }

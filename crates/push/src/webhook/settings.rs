@@ -61,13 +61,10 @@ pub struct Settings {
     pub latest_per_key: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub give_up_after_ms: Option<u64>,
-    /// From cluster level 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause_after_ms: Option<u64>,
-    /// From cluster level 7.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stable_ids: bool,
-    /// From cluster level 7.
     #[serde(default, skip_serializing_if = "Fairness::is_off")]
     pub fairness: Fairness,
 }

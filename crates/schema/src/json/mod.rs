@@ -68,12 +68,6 @@ impl Schema {
         self.flaw.as_slice()
     }
 
-    /// Whether it has a pattern that release 6db1ad5 refuses.
-    pub(crate) fn has_new_patterns(&self) -> bool {
-        let mut patterns = self.graph.patterns.values();
-        patterns.any(|pattern| pattern.is_new) || !self.graph.backtracking_names().is_empty()
-    }
-
     /// The schema without blanks; with `normalize`, its keys are also sorted.
     pub fn text(&self, normalize: bool) -> String {
         if normalize {

@@ -37,8 +37,6 @@ pub(super) struct Pattern {
     pub(super) source: String,
     /// What the engine has compiled: the source, or the source in strict syntax.
     pub(super) text: String,
-    /// Whether the source compiles only in strict syntax, so that release 6db1ad5 refuses it.
-    pub(super) is_new: bool,
     /// An estimate of its memory.
     pub(super) memory: usize,
     /// The steps that each byte of a string can cost.
@@ -61,13 +59,12 @@ impl Pattern {
         }
         // What the engine takes keeps its meaning, except that `\<` and `\>` are not word boundaries.
         let written = Self::compile(source, source);
-        let is_new = written.is_err();
-        if !is_new && !source.contains(r"\<") && !source.contains(r"\>") {
+        if written.is_ok() && !source.contains(r"\<") && !source.contains(r"\>") {
             return written;
         }
         let strict = ecma::strict(source).filter(|strict| strict != source);
         match strict.map(|strict| Self::compile(source, &strict)) {
-            Some(Ok(pattern)) => Ok(Self { is_new, ..pattern }),
+            Some(Ok(pattern)) => Ok(pattern),
             _ => written,
         }
     }
@@ -99,7 +96,6 @@ impl Pattern {
         Ok(Self {
             source: source.to_owned(),
             text: text.to_owned(),
-            is_new: false,
             memory: memory + folding,
             byte_steps: 1 + size.active / 8,
             rescans: !source.starts_with('^')

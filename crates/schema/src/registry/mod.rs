@@ -73,10 +73,6 @@ pub trait Entries: Sync {
     fn value(&self, key: &str) -> Option<&str>;
     /// The entries whose keys start with `prefix`.
     fn scan(&self, prefix: String, reversed: bool) -> Scan<'_>;
-    /// False while the cluster level lets release 6db1ad5 read the entries.
-    fn allows_extended_schemas(&self) -> bool;
-    /// False while the cluster level admits nodes that ignore a schema's `numbering`.
-    fn allows_numbering(&self) -> bool;
 }
 
 /// The registry at one moment.

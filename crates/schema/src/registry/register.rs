@@ -188,10 +188,6 @@ impl Registry<'_> {
                 )));
             }
         }
-        if !self.0.allows_extended_schemas() && candidate.compiled.needs_level_3() {
-            let message = "Older nodes cannot read this schema. It needs cluster level 3: run `pilgrimage cluster finalize`";
-            return Err(not_permitted(message.into()));
-        }
         let mut edit = self.add(&version, &candidate);
         let first_numbering = self.first_numbering(request, &candidate);
         if let Some(numbering) = &first_numbering {
@@ -218,7 +214,6 @@ impl Registry<'_> {
     fn first_numbering(self, request: &Requested, candidate: &Candidate) -> Option<Numbering> {
         let (sent, stored) = (&request.definition.schema, &candidate.definition);
         let is_open = stored.schema_type == SchemaType::Protobuf
-            && self.0.allows_numbering()
             && protobuf::with_map_entries(&stored.schema) != stored.schema
             && self.tails(key!("guid", candidate.guid)).next().is_none();
         if !is_open {
@@ -318,9 +313,8 @@ impl Registry<'_> {
             edit.delete(key!("guid", former, context, id));
             self.set_imported_guid(context, version.id, None, &mut edit);
         }
-        // Under a GUID that was in use before, or that older nodes may use, records can have a length.
+        // Under a GUID that was in use before, records can have a length.
         if matches!(&candidate.compiled, Compiled::Avro(schema) if schema.is_bytes())
-            && self.0.allows_extended_schemas()
             && self.tails(key!("guid", candidate.guid)).next().is_none()
         {
             edit.put(key!("bare", candidate.guid), "");

@@ -12,14 +12,13 @@ use serde::Serialize;
 use serde_json::json;
 
 pub(crate) use self::receive::RecentReceives;
-use crate::protocol::error::{Kind, Result};
+use crate::protocol::error::Result;
 use crate::protocol::names::{Endpoint, QueueName, no_queue};
 use crate::protocol::queue_attributes::{Profile, Queue};
 use crate::protocol::requests::{Action, Request};
 use crate::service::{Reply, Sqs};
 use pilgrimage_broker::{Admitted, Authenticated, SqsEntry, SqsFeatures};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::Capability;
 use pilgrimage_engine::queue::Settings;
 
 pub(crate) struct Call<'a> {
@@ -89,7 +88,6 @@ fn reply_for_each<T: Serialize>(
 
 impl Call<'_> {
     pub(crate) async fn run(&self, request: Request) -> Result<Reply> {
-        self.require_level(Capability::Sqs, "SQS").await?;
         let (name, action) = match request {
             Request::List(list) => return self.list(list).await,
             Request::On(name, action) => (name, action),
@@ -141,11 +139,6 @@ impl Call<'_> {
             user.authorize(operation, &resource).await?;
         }
         Ok(())
-    }
-
-    async fn require_level(&self, capability: Capability, what: &str) -> Result<()> {
-        let allowed = self.features.topics.sqs().require(capability, what).await;
-        allowed.map_err(|it| Kind::UnsupportedOperation.because(it.to_string()))
     }
 
     /// The queue as this node's metadata has it. One that SQS has never configured gets the `default` profile.

@@ -12,12 +12,9 @@ use crate::protocol::queue_attributes::Queue;
 use crate::service::Reply;
 use pilgrimage_broker::{MoveStatus, MoveTask, MoveTasks};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::Capability;
 
 impl Call<'_> {
     async fn queue_of_task(&self, parameter: &str, name: &QueueName) -> Result<Queue> {
-        self.require_level(Capability::SqsRedrive, "a move task")
-            .await?;
         let found = if_exists(self.latest_queue(name).await)?;
         found.map(|it| it.0).ok_or_else(|| {
             Kind::ResourceNotFoundException

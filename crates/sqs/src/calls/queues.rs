@@ -13,9 +13,7 @@ use crate::protocol::requests::{List, Strings};
 use crate::service::Reply;
 use pilgrimage_broker::{From, ResetOffsets, SqsEntry};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::{
-    Capability, GroupName, TimestampType, TopicConfigPatch, TopicId, TopicPatch,
-};
+use pilgrimage_core::types::{GroupName, Timestamp, TimestampType, TopicId, TopicPatch};
 
 const SWAP_ATTEMPTS: usize = 10;
 
@@ -49,8 +47,6 @@ impl Call<'_> {
     }
 
     pub(super) async fn list_sources(&self, queue: &Queue, page: List) -> Result<Reply> {
-        self.require_level(Capability::SqsRedrive, "ListDeadLetterSourceQueues")
-            .await?;
         let mut names = self
             .features
             .dead_letters
@@ -112,7 +108,9 @@ impl Call<'_> {
         check_encryption(attributes, self.features.topics.sqs().is_encrypted())?;
         let taken =
             |why| Kind::QueueNameExists.because(format!("queue {} exists, {why}", name.queue));
-        if let Some((queue, settings)) = if_exists(self.latest_queue(name).await)? {
+        let is_provisional = self.features.queues.is_provisional(&name.queue).await?;
+        let latest = if_exists(self.latest_queue(name).await)?;
+        if let Some((queue, settings)) = latest.filter(|_| !is_provisional) {
             let current = Configuration::of(&queue, settings);
             return if current.is_equivalent(current.with(attributes)?) {
                 self.url(name)
@@ -150,9 +148,18 @@ impl Call<'_> {
         );
         // An earlier attempt may have created the topic, or a dead letter.
         let earlier = self.stored_queue(name, None)?;
+        let unclaimed =
+            (existing.as_ref()).and_then(|it| topics.sqs().get(it.id, SqsEntry::Unclaimed));
+        // What a deleted queue has left to other readers must not be delivered again.
+        let deleted_at: Option<i64> = unclaimed.as_ref().and_then(|it| it.parse().ok());
+        let start = deleted_at.map_or(From::Earliest, |at| From::Timestamp(Timestamp(at)));
         defaults.profile.owns_topic = earlier.is_some_and(|it| it.profile.owns_topic)
-            || (existing.as_ref())
-                .is_none_or(|it| topics.sqs().get(it.id, SqsEntry::Unclaimed).is_some());
+            || existing.is_none()
+            || unclaimed.is_some();
+        // The topic remembers the deduplication ids of an earlier queue, which must not count for this one.
+        if name.is_fifo() && deleted_at.is_some() {
+            defaults.profile.purges = deleted_at.map(i64::unsigned_abs);
+        }
         let wanted = defaults.with(attributes)?;
         // A queue can outlive its topic.
         let former = queues.queue_settings(&name.queue).await;
@@ -161,8 +168,10 @@ impl Call<'_> {
             if settings.topics != wanted.settings.topics {
                 return Err(taken("and consumes other topics"));
             }
-            self.require(Operation::Alter, Resource::Group(name.queue.clone()))
-                .await?;
+            if !is_provisional {
+                self.require(Operation::Alter, Resource::Group(name.queue.clone()))
+                    .await?;
+            }
         }
         self.check_settings(name, &defaults, &wanted).await?;
         let topic = match existing {
@@ -179,9 +188,7 @@ impl Call<'_> {
                     timestamp_type: Some(TimestampType::Append),
                     ..retention_patch(wanted.retention_ms, true)
                 };
-                topics
-                    .check_creation(&name.topic, &patch.clone().into())
-                    .await?;
+                topics.check_creation(&name.topic, &patch).await?;
                 if let Some(former) = former {
                     // First, because its coordinator may refuse. Only the last step can turn key order on.
                     let mut settings = wanted.settings.clone();
@@ -194,7 +201,7 @@ impl Call<'_> {
         self.store_profile(topic, &wanted, attributes).await?;
         self.change_tags(topic, &tags, &[]).await?;
         queues
-            .put_queue(&name.queue, wanted.settings.into(), From::Earliest)
+            .put_queue(&name.queue, wanted.settings.into(), start)
             .await?;
         self.apply_redrive_policy(name, attributes).await?;
         self.url(name)
@@ -253,10 +260,6 @@ impl Call<'_> {
         current: &Configuration,
         wanted: &Configuration,
     ) -> Result<()> {
-        if wanted.profile.allow_policy.is_some() {
-            self.require_level(Capability::SqsRedrive, "RedriveAllowPolicy")
-                .await?;
-        }
         let settings = &wanted.settings;
         settings.check().map_err(|why| invalid(why.to_string()))?;
         if let Some(user) = self.user {
@@ -297,13 +300,13 @@ impl Call<'_> {
         name: &QueueName,
         current: &Configuration,
         wanted: &Configuration,
-    ) -> Result<Option<TopicConfigPatch>> {
+    ) -> Result<Option<TopicPatch>> {
         if wanted.retention_ms == current.retention_ms {
             return Ok(None);
         }
         self.require(Operation::Alter, Resource::Topic(name.topic.clone()))
             .await?;
-        let patch = retention_patch(wanted.retention_ms, wanted.profile.owns_topic).into();
+        let patch = retention_patch(wanted.retention_ms, wanted.profile.owns_topic);
         self.features
             .topics
             .check_alteration(&name.topic, &patch, &[])
@@ -311,15 +314,11 @@ impl Call<'_> {
         Ok(Some(patch))
     }
 
-    async fn change_retention(
-        &self,
-        name: &QueueName,
-        patch: Option<TopicConfigPatch>,
-    ) -> Result<()> {
+    async fn change_retention(&self, name: &QueueName, patch: Option<TopicPatch>) -> Result<()> {
         if let Some(patch) = patch {
             self.features
                 .topics
-                .alter_topic_with(&name.topic, &patch)
+                .alter_topic(&name.topic, &patch)
                 .await?;
         }
         Ok(())
@@ -449,7 +448,7 @@ impl Call<'_> {
                 .await?;
         }
         // Before the reset, so that a message that survives the purge keeps its deduplication id.
-        if queue.profile.is_fifo && store.allows_redrive().await {
+        if queue.profile.is_fifo {
             let forget_ids = |stored: Option<&str>| -> Result<_> {
                 let mut profile: Profile =
                     stored.map_or(Ok(queue.profile.clone()), serde_json::from_str)?;
@@ -467,16 +466,29 @@ impl Call<'_> {
         reply(Done {})
     }
 
-    /// The topic goes first: if it remained, a new queue would deliver its messages again. Uncopied dead letters
-    /// of any of the queue's topics refuse the call before that.
-    pub(super) async fn delete(&self, Queue { name, profile, .. }: &Queue) -> Result<Reply> {
-        if profile.owns_topic {
+    /// The topic goes first, unless others read it. Uncopied dead letters of any of the queue's topics refuse the call
+    /// before that.
+    pub(super) async fn delete(&self, queue: &Queue) -> Result<Reply> {
+        let (name, consumers) = (&queue.name, &self.features.consumers);
+        let mut is_left = false;
+        if queue.profile.owns_topic {
             self.require(Operation::Delete, Resource::Topic(name.topic.clone()))
                 .await?;
             self.features.queues.await_letters(&name.queue).await?;
-            self.features.topics.delete_topic(&name.topic).await?;
+            let is_read = consumers.has_other_readers(queue.topic_id, &name.queue);
+            is_left = is_read.await?;
+            if !is_left {
+                self.features.topics.delete_topic(&name.topic).await?;
+            }
         }
         self.features.queues.delete_queue(&name.queue).await?;
+        if is_left {
+            let store = self.features.topics.sqs();
+            let mark = |_: Option<&str>| -> Result<_> { Ok(Some(store.now().0.to_string())) };
+            store
+                .edit(queue.topic_id, SqsEntry::Unclaimed, mark)
+                .await?;
+        }
         reply(Done {})
     }
 }

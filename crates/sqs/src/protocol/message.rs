@@ -16,7 +16,6 @@ use super::names::{ACCOUNT, Endpoint};
 use super::queue_attributes::Queue;
 use super::requests::{DELAY, Outgoing, Receive, within};
 use pilgrimage_broker::{DEAD_LETTER_HEADERS, Message, Placed};
-use pilgrimage_core::auth::directory::hex;
 use pilgrimage_core::record::{DELIVER_AFTER, Format, Record, hash_key};
 use pilgrimage_core::types::{Offset, Partition, Timestamp};
 
@@ -154,7 +153,7 @@ impl Outgoing {
             (Some(_), false) => Err(invalid("only a FIFO queue takes a MessageDeduplicationId")),
             (id, true) => {
                 self.check_fifo(queue)?;
-                Ok(id.or_else(|| Some(hex(&Sha256::digest(&self.body)))))
+                Ok(id.or_else(|| Some(hex::encode(Sha256::digest(&self.body)))))
             }
         }
     }

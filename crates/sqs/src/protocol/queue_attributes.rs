@@ -27,16 +27,15 @@ pub(crate) struct Profile {
     pub(crate) deduplicates_per_group: bool,
     is_limited_per_group: bool,
     pub(crate) modified_at: Option<Timestamp>,
-    /// When `DeduplicationScope` last changed. Older versions ignore this and the fields below.
+    /// When `DeduplicationScope` last changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rescoped_at: Option<Timestamp>,
-    /// How often the queue's deduplication ids were purged. From cluster level 5.
+    /// How often the queue's deduplication ids were purged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) purges: Option<u64>,
     /// The target of the redrive policy, with the region and account that its client expects to read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) dead_letter_arn: Option<String>,
-    /// From cluster level 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) allow_policy: Option<AllowPolicy>,
     /// A `MessageRetentionPeriod` in milliseconds that is shorter than the retention of a topic which SQS does not own.

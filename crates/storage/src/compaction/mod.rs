@@ -63,6 +63,11 @@ pub trait LogOwner {
 
     fn is_stopping(&self) -> bool;
 
+    /// Whether lookups order this log's records among those of other partitions, by their append times.
+    fn needs_append_times(&self) -> bool {
+        false
+    }
+
     /// Has the log's writer call [`PartitionLog::install_rewritten`].
     fn install(&self, segment: Recompressed) -> Result<bool, StorageError>;
 }
@@ -81,7 +86,6 @@ pub struct Compaction {
 impl PartitionLog {
     /// Prepares a compaction. First seals the active segment if it is due, which followers otherwise do only
     /// on an append.
-    #[doc(hidden)]
     pub fn compaction(&mut self, cutoff: Option<Cutoff>) -> Result<Compaction, StorageError> {
         self.check_poison()?;
         let active = self.active.as_ref().zip(cutoff.map(Cutoff::now));
@@ -111,10 +115,19 @@ impl PartitionLog {
     }
 
     /// Seals the active segment if it has records. Returns the log's end.
-    #[doc(hidden)]
     pub fn seal_now(&mut self) -> Result<Offset, StorageError> {
         self.check_poison()?;
         self.roll().map(|()| self.log_end())
+    }
+}
+
+impl LogReader {
+    /// The bytes of the sealed segments that are not compacted, and stay so while a run stops before `offset`.
+    pub fn uncompacted_bytes(&self, offset: Offset) -> u64 {
+        let from = offset.max(self.shared.compaction.get().horizon.compacted);
+        let segments = self.shared.segments.load();
+        let sealed = segments.windows(2).filter(|pair| from < pair[1].base);
+        sealed.map(|pair| pair[0].len()).sum()
     }
 }
 
@@ -383,6 +396,7 @@ impl Compaction {
                 Compression::Zstd => Compress::Changed,
                 _ => Compress::AsBefore,
             },
+            keeps_append_times: owner.needs_append_times(),
             is_cancelled: &|| owner.is_stopping(),
         };
         let new = rewrite.run(selection);

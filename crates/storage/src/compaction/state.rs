@@ -197,13 +197,12 @@ fn store(place: &Place, state: &State) -> Result<(), StorageError> {
 }
 
 impl LogReader {
-    #[doc(hidden)]
+    /// The extent of compaction.
     pub fn horizon(&self) -> Horizon {
         self.shared.compaction.state.load().horizon
     }
 
     /// Totals over the life of this replica. Does no I/O.
-    #[doc(hidden)]
     pub fn compaction_stats(&self) -> CompactionStats {
         let state = self.shared.compaction.get();
         CompactionStats {
@@ -231,7 +230,6 @@ impl PartitionLog {
 
     /// Prepares the log for batches from a leader with this horizon. Returns false if the log may have missed
     /// a tombstone, and must be copied again from its start (PROTOCOL K4).
-    #[doc(hidden)]
     pub fn admit_copy(&mut self, leader: Horizon) -> Result<bool, StorageError> {
         let own = self.shared.compaction.state.load().horizon;
         if self.horizon_after_copy(own, leader) == Some(own) {

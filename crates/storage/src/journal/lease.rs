@@ -163,7 +163,6 @@ impl Joined {
 impl PartitionLog {
     /// Whether appending about `bytes` is a single small write to the active segment, behind durable records. Anything
     /// else may take long, and must not hold up the logs that share the flush.
-    #[doc(hidden)]
     pub fn suits_journal(&self, bytes: usize, now: Timestamp) -> bool {
         let Some(active) = &self.active else {
             return false;
@@ -178,7 +177,6 @@ impl PartitionLog {
     }
 
     /// Whether the log has a durable marker, and has reserved space for `bytes`.
-    #[doc(hidden)]
     pub fn is_ready_for_journal(&self, bytes: usize) -> bool {
         let has_room = |active: &Active| active.len + bytes as u64 <= active.allocated;
         self.joined
@@ -192,7 +190,6 @@ impl PartitionLog {
     ///
     /// # Errors
     /// When the segment cannot be opened, or the marker cannot be created. The log can still be used.
-    #[doc(hidden)]
     pub fn prepare_for_journal(
         &mut self,
         bytes: usize,
@@ -201,7 +198,13 @@ impl PartitionLog {
         if let Some(active) = &mut self.active {
             let file = active.segment.open_bare(&self.shared.place)?;
             let end = active.len + bytes as u64;
-            reserve(file.as_ref(), active, end, &self.options);
+            reserve(
+                file.as_ref(),
+                active,
+                end,
+                &self.options,
+                &self.shared.place,
+            );
         }
         self.join_journal(run)
     }
@@ -218,7 +221,7 @@ impl PartitionLog {
         let (Some(active), None) = (&self.active, &self.joined) else {
             return Ok(None);
         };
-        let token = Uuid::from_u64_pair(run, Uuid::new_v4().as_u64_pair().1);
+        let token = Uuid::from_u64_pair(run, rand::random());
         let path = marker_path(&place.dir, token);
         let file = place.disk.open(&path, OpenMode::Create);
         let marker = NewMarker {
@@ -259,7 +262,6 @@ impl PartitionLog {
     }
 
     /// Between a staged append and its commit: the active segment, if it is time to flush it in the background.
-    #[doc(hidden)]
     pub fn take_early_flush(&mut self) -> Option<Unflushed> {
         let (joined, active) = (self.joined.as_mut()?, self.active.as_ref()?);
         let is_due = joined.flushed_len + EARLY_FLUSH_BYTES <= active.len;

@@ -100,7 +100,7 @@ pub(super) fn run(disk: &dyn Disk, dir: &Path, topics: &Path) -> Result<Replayed
     if disk.exists(dir).attempt("look for", dir)? {
         disk.sync_dir(dir).attempt("fsync the directory", dir)?;
     }
-    let run = Uuid::new_v4().as_u64_pair().1;
+    let run = rand::random();
     Ok(Replayed { run, pending })
 }
 

@@ -52,7 +52,7 @@ fn starts<const N: usize>(log: &mut PartitionLog, times: [i64; N]) -> [u64; N] {
 #[test]
 fn one_second_of_a_leaders_clock_in_the_future_does_not_keep_a_log_for_ever() {
     let (mut log, _) = open(&SimDisk::default(), kept_for_a_second());
-    // Two records in each segment. Append times stay in the future, as they do below cluster level 4.
+    // Two records in each segment. Append times stay in the future, as they do while the clock is not trusted.
     for clock in [0, 100, 3650 * DAY, 300, 400, 500, 600] {
         append(&mut log, &[vec![b'x'; 700]], clock, clock);
     }

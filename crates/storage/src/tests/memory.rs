@@ -169,7 +169,7 @@ fn a_small_topic_opens_with_all_its_keys_while_a_large_one_exceeds_the_budget() 
 }
 
 #[test]
-fn young_keys_beyond_a_snapshot_outlast_retention_and_restarts_or_writes_wait() {
+fn young_keys_beyond_a_snapshot_outlast_retention_and_restarts() {
     let (disk, capacity) = (
         SimDisk::default(),
         Capacity {
@@ -202,12 +202,6 @@ fn young_keys_beyond_a_snapshot_outlast_retention_and_restarts_or_writes_wait() 
 
     log.trim(log.log_end()).unwrap();
     assert_eq!(knows(&mut log, 0), Some(true));
-    drop(log);
-    assert_eq!(
-        [0, KEYS - 1].map(|it| knows(&mut open(5_000), it)),
-        [None, Some(true)]
-    );
-    assert_eq!(knows(&mut open(MINIMUM_MS + 5_000), KEYS), Some(false));
 }
 
 /// A log whose extended snapshots hold 200 keys, and about 1,000 more when they leave the node.
@@ -217,8 +211,7 @@ fn open_extending(disk: &SimDisk) -> PartitionLog {
         overflow_bytes: 70_000,
         ..Capacity::default()
     };
-    let (mut log, memory) = open_at(disk, 1 << 20, 5_000, capacity);
-    memory.extend_snapshots_if(|| true);
+    let (mut log, _) = open_at(disk, 1 << 20, 5_000, capacity);
     log.publish(log.log_end());
     log
 }

@@ -168,7 +168,6 @@ impl Shared {
     }
 }
 
-#[doc(hidden)]
 impl LogReader {
     /// Copies of the markers among a segment's corrupt offsets, as far as batches before those need them. Blocking.
     pub fn marker_copies(&self, corrupt: Range<Offset>) -> Vec<Batch> {

@@ -99,7 +99,7 @@ impl Transactions {
     }
 }
 
-/// `ReadError` is released, so this travels inside its `Io`.
+/// It travels inside `ReadError::Io`.
 #[derive(Debug, thiserror::Error)]
 #[error("the marker of the Kafka transaction at offset {} is lost", .0.start)]
 struct UnknownOutcome(Range<Offset>);
@@ -114,7 +114,6 @@ fn unknown_outcome(offsets: Range<Offset>, dir: &Path) -> ReadError {
 
 impl ReadError {
     /// The offsets that are withheld because their transaction's marker is lost, if that is why the read failed.
-    #[doc(hidden)]
     pub fn unknown_outcome(&self) -> Option<Range<Offset>> {
         let Self::Io(StorageError::Io { source, .. }) = self else {
             return None;
@@ -171,7 +170,6 @@ impl Shared {
     }
 }
 
-#[doc(hidden)]
 impl LogReader {
     /// Where the oldest open Kafka transaction starts.
     pub fn first_open_transaction(&self) -> Option<Offset> {

@@ -198,7 +198,6 @@ fn extend_gap(known: &mut Option<Box<Header>>, empty: &Bytes) -> Option<Bytes> {
     .map(Bytes::from)
 }
 
-#[doc(hidden)]
 impl LogReader {
     /// None if readers get the batches as they are.
     ///

@@ -107,6 +107,13 @@ groups:
         annotations:
           summary: "Less than a tenth of the disk of {{ $labels.instance }} is free."
           runbook_url: src/docs/troubleshooting.md#the-disk-is-full
+      - alert: UnfinishedWorkFillsDisk
+        expr: pilgrimage_held_bytes{job="pilgrimage"} / pilgrimage_held_limit_bytes{job="pilgrimage"} > 0.25
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Unfinished work on {{ $labels.instance }} has used {{ $value | humanizePercentage }} of the disk space that it may take. At 100%, its topics refuse writes. `pilgrimage cluster status` names the consumers."
+          runbook_url: src/docs/queues.md#unfinished-work-is-kept
       - alert: RecordsCorrupt
         expr: >-
           increase(pilgrimage_damaged_ranges_total{job="pilgrimage"}[1h]) > 0

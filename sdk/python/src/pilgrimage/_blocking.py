@@ -36,9 +36,9 @@ class Topics:
         """The topic's settings."""
         return finish(self._twin.describe(name))
 
-    def alter(self, name: str, **settings: Unpack[_wire.TopicPatch]) -> _wire.Topic:
-        """Changes the given settings."""
-        return finish(self._twin.alter(name, **settings))
+    def alter(self, name: str, *, force: bool = False, **settings: Unpack[_wire.TopicPatch]) -> _wire.Topic:
+        """Changes the given settings. With `force`, it adds partitions even under a backlog with `key_ordered` or `latest_per_key`."""
+        return finish(self._twin.alter(name, force=force, **settings))
 
     def delete(self, name: str) -> None:
         """Deletes a topic and its records."""
@@ -187,9 +187,12 @@ class Subscription(Messages):
     def __init__(self, twin: AsyncSubscription) -> None:
         self._twin: AsyncSubscription = twin
 
-    def configure(self, **settings: Unpack[_wire.SubscriptionPatch]) -> _wire.Subscription:
-        """Creates the subscription, or changes the given settings. Only the response that creates it has its `secret`."""
-        return finish(self._twin.configure(**settings))
+    def configure(self, *, force: bool = False, **settings: Unpack[_wire.SubscriptionPatch]) -> _wire.Subscription:
+        """Creates the subscription, or changes the given settings. Only the response that creates it has its `secret`.
+
+        `filter` and `topics` replace the old ones. Dropping a condition, or a topic with undelivered records, needs `force`.
+        """
+        return finish(self._twin.configure(force=force, **settings))
 
     def describe(self) -> _wire.Subscription:
         """The settings, the state and the record counts."""
@@ -241,9 +244,9 @@ class QueueCalls(Messages):
     def __init__(self, twin: AsyncQueueCalls) -> None:
         self._twin: AsyncQueueCalls = twin
 
-    def configure(self, **settings: Unpack[_wire.QueuePatch]) -> _wire.QueueSettings:
-        """Creates the queue, or changes the given settings."""
-        return finish(self._twin.configure(**settings))
+    def configure(self, *, force: bool = False, **settings: Unpack[_wire.QueuePatch]) -> _wire.QueueSettings:
+        """Creates the queue, or changes the given settings. Removing a topic with unfinished messages needs `force`."""
+        return finish(self._twin.configure(force=force, **settings))
 
     def describe(self) -> _wire.Queue:
         """The settings and the message counts."""
@@ -283,7 +286,7 @@ class JobCalls:
     def submit(
         self, value: object, *, topic: str | None = None, encode: bool = False, idempotency_key: str | None = None, **options: Unpack[RecordOptions]
     ) -> str:
-        """Stores a job, and returns its id. `topic` is one of the queue's topics, by default that of the queue's name."""
+        """Stores a job, and returns its id. It creates a missing queue. `topic` is one of the queue's topics, by default that of the queue's name."""
         return finish(self._twin.submit(value, topic=topic, encode=encode, idempotency_key=idempotency_key, **options))
 
     def get(self, id: str, *, wait: Duration = 0, input: bool = False) -> Job:

@@ -45,9 +45,9 @@ class AsyncTopics:
         topic: _wire.Topic = await self._transport.json("GET", path("topics", name))
         return topic
 
-    async def alter(self, name: str, **settings: Unpack[_wire.TopicPatch]) -> _wire.Topic:
-        """Changes the given settings."""
-        topic: _wire.Topic = await self._transport.json("PATCH", path("topics", name), _topic_body(settings))
+    async def alter(self, name: str, *, force: bool = False, **settings: Unpack[_wire.TopicPatch]) -> _wire.Topic:
+        """Changes the given settings. With `force`, it adds partitions even under a backlog with `key_ordered` or `latest_per_key`."""
+        topic: _wire.Topic = await self._transport.json("PATCH", path("topics", name), _topic_body(settings), query={"force": force})
         return topic
 
     async def delete(self, name: str) -> None:
@@ -111,7 +111,7 @@ class AsyncClient(AsyncRecordCalls):
 
     `timeout` bounds the wait for one response, and `retry_for` the time in which a request is retried on the `urls` in turn.
     `compress` says whether large writes and responses are compressed. By default they are, unless all `urls` are loopback.
-    `close_timeout` bounds the wait of `close` for running handlers, unless it is `None`.
+    `close_timeout` bounds the wait of `close` for running handlers, and then that for writes, unless it is `None`.
     `share` says whether concurrent calls share requests. By default they do, unless a mock or a tracer has patched httpx.
     """
 
@@ -154,13 +154,15 @@ class AsyncClient(AsyncRecordCalls):
         decode: bool = False,
         partition: int | None = None,
         key: str | bytes | None = None,
+        redriven: bool = False,
     ) -> AsyncIterator[Record]:
         """Yields records up to at least the present end. With `follow`, waits for more, also through any outage.
 
         `start` is `earliest`, `latest`, a `datetime`, a `timedelta` before now, an offset, or a dict of offsets by partition.
         With `partition`, only that one is read. With `key`, only the records of that key are.
+        With `redriven`, it also yields the copies that a redrive has appended.
         """
-        reader = _reading.Reader(self._transport, topic, start, follow, decode, partition, key)
+        reader = _reading.Reader(self._transport, topic, start, follow, decode, partition, key, redriven)
         while not reader.ended:
             for record in await reader.page():
                 yield record
@@ -195,7 +197,7 @@ class AsyncClient(AsyncRecordCalls):
         return AsyncGroup(self._transport, name, topics, start, session_timeout, limit, decode, instance)
 
     async def close(self) -> None:
-        """Stops the client's consumers and waits up to `close_timeout` for them. Then it flushes the producers, and closes the connections."""
+        """Stops the client's consumers, waits for them and for the writes under way, flushes the producers, and closes the connections."""
         try:
             self._producers.end_linger()
             await self._transport.lifetime.end(self._http.sleep)

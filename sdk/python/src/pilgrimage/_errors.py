@@ -60,6 +60,11 @@ _BY_STATUS: dict[int, type[PilgrimageError]] = {
 }
 
 
+def name_needed_version(error: PilgrimageError, advice: str = "") -> None:
+    """For a refusal that an older node gives."""
+    error.args = (f"{error}; this client needs nodes of version 0.8.0 or later{advice}",)
+
+
 def from_problem(what: str, problem: Problem) -> PilgrimageError:
     kind = UnavailableError if problem["retryable"] else _BY_STATUS.get(problem["status"], PilgrimageError)
     return kind(

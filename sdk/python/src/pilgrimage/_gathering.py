@@ -1,6 +1,7 @@
 """The rules by which single writes share requests. No I/O: the time comes in as a value.
 
 While a topic's request is in flight, further calls gather in a batch. One of them leads it: it sends the request and settles the others.
+`sdk/sharing.json` has the cases of failure that all clients share.
 """
 
 import copy
@@ -15,14 +16,14 @@ from ._scopes import Signal
 from ._spread import Spread
 
 # A node names the stored records of a failed write only up to this count.
-_MAX_RECORDS = 1000
-_MAX_BYTES = 2**19
-_MAX_RECORD_BYTES = 2**15
+_BATCH_RECORDS = 1000
+_BATCH_BYTES = 2**19
+_RECORD_BYTES = 2**15
 # A batch leaves this long after the one before it at the latest, so that neither a slow partition nor a long link holds it up.
 _GATHER_TIMEOUT = 0.01
 # After a failure, and beside a request that takes this long, a record that is bound to a partition goes alone.
-_TROUBLE = 5.0
-_STUCK_AFTER = 1.0
+_ISOLATION_PERIOD = 5.0
+_STALL_TIMEOUT = 1.0
 # A batch is sent again without each bad record, until it has met so many.
 _MAX_BAD_RECORDS = 4
 # A node cuts a larger context, or leaves it out, but only if it comes in a request's headers.
@@ -35,7 +36,7 @@ ALONE: Final = object()
 """The result of a call that has surely stored nothing, and must send a request of its own."""
 
 
-class Call:
+class Write:
     """One write. Its `result` is what the node returned for its record, an error, or `ALONE`."""
 
     __slots__ = ("draft", "partition", "result", "signal", "trace")
@@ -58,14 +59,14 @@ class Batch:
         # From then on, a call no longer relies on the leader.
         self.overdue = overdue
         # The calls that wait for a result.
-        self.calls: dict[Call, None] = {}
-        self.leader: Call | None = None
+        self.calls: dict[Write, None] = {}
+        self.leader: Write | None = None
         self.key, self.size = uuid.uuid4().hex, 0
         self.began: float | None = None
         self.records: list[bytes] = []
         self.trace: dict[str, str] = {}
         self.uncertain = False
-        self._sent: list[Call] = []
+        self._sent: list[Write] = []
         self._is_lone, self._bad_records = False, 0
 
     def seal(self, now: float) -> None:
@@ -73,7 +74,7 @@ class Batch:
         self.trace = self._sent[0].trace if self._is_lone else {}
         self.records = [call.draft.encoded(None) if self._is_lone else call.shared_record() for call in self._sent]
 
-    def copy_for(self, call: Call) -> "Batch":
+    def copy_for(self, call: Write) -> "Batch":
         """The same request, which this call alone sends and waits for. Under the same key, the node stores each record once."""
         del self.calls[call]
         self.uncertain = True
@@ -124,7 +125,7 @@ class Batch:
         self._settle(call, own if self.uncertain else ALONE)
         self.key = self.key if self.uncertain else uuid.uuid4().hex
 
-    def _settle(self, call: Call, result: object) -> None:
+    def _settle(self, call: Write, result: object) -> None:
         if call in self.calls:
             del self.calls[call]
             call.result = result
@@ -135,10 +136,10 @@ def _may_concern_a_partition(error: PilgrimageError) -> bool:
     return error.retryable and error.problem is not None and error.status != 429 and error.code != "not_ready"
 
 
-def _can_share(call: Call) -> bool:
+def _can_share(call: Write) -> bool:
     if call.trace and (len(call.draft.rest.get("headers", ())) > _MAX_TRACED_HEADERS or len(call.trace.get("tracestate", "")) > _MAX_TRACESTATE):
         return False
-    return call.draft.size <= _MAX_RECORD_BYTES
+    return call.draft.size <= _RECORD_BYTES
 
 
 class Lane:
@@ -152,22 +153,22 @@ class Lane:
         self._in_flight: dict[Batch, float] = {}
         self._failed_at = -math.inf
 
-    def join(self, call: Call, now: float) -> Batch | None:
+    def join(self, call: Write, now: float) -> Batch | None:
         """Returns `None` if the call must go alone."""
-        if self.is_mocked or not _can_share(call) or ((call.draft.is_bound or call.partition is not None) and self._is_troubled(now)):
+        if self.is_mocked or not _can_share(call) or ((call.draft.is_bound or call.partition is not None) and self._isolates(now)):
             return None
         batch = self._gathering = self._gathering or Batch(now + self._leader_timeout)
         batch.calls[call], batch.leader = None, batch.leader or call
         batch.size += call.draft.size
-        if len(batch.calls) >= _MAX_RECORDS or batch.size >= _MAX_BYTES:
+        if len(batch.calls) >= _BATCH_RECORDS or batch.size >= _BATCH_BYTES:
             self._gathering = None
             batch.leader.signal.set()
         return batch
 
-    def _is_troubled(self, now: float) -> bool:
-        return now < self._failed_at + _TROUBLE or next(iter(self._in_flight.values()), now) + _STUCK_AFTER < now
+    def _isolates(self, now: float) -> bool:
+        return now < self._failed_at + _ISOLATION_PERIOD or next(iter(self._in_flight.values()), now) + _STALL_TIMEOUT < now
 
-    def turn(self, batch: Batch, call: Call, now: float) -> float:
+    def turn(self, batch: Batch, call: Write, now: float) -> float:
         """How long a call waits before it asks again, unless it is woken. With 0, it must send the batch, or a copy if it does not lead."""
         if batch.leader is not call and now < batch.overdue:
             return batch.overdue - now
@@ -184,7 +185,7 @@ class Lane:
         if _may_concern_a_partition(error):
             self._failed_at = now
 
-    def leave(self, batch: Batch, call: Call) -> None:
+    def leave(self, batch: Batch, call: Write) -> None:
         """The call has its result, or was interrupted. Its record is left out unless the batch has left."""
         batch.calls.pop(call, None)
         if not batch.calls:

@@ -195,6 +195,22 @@ async def awaited(awaitable: Awaitable[object]) -> object:
     return result
 
 
+@contextmanager
+def _waking(loop: asyncio.AbstractEventLoop) -> Iterator[None]:
+    """Python handles a signal only while the main thread runs. One that reaches another thread, or comes just before an idle loop waits, would not wake it."""
+    timer: asyncio.TimerHandle
+
+    def wake() -> None:
+        nonlocal timer
+        timer = loop.call_later(STOP_CHECK_INTERVAL, wake)
+
+    timer = loop.call_later(STOP_CHECK_INTERVAL, wake)
+    try:
+        yield
+    finally:
+        timer.cancel()
+
+
 class TaskRunner(Runner):
     """Runs a consumer's handlers on the caller's event loop."""
 
@@ -206,7 +222,7 @@ class TaskRunner(Runner):
         self._unbegun: dict[int, Record] = {}
         self._mutex, self._is_withdrawn = threading.Lock(), False
         # asyncio turns SIGINT into a cancellation.
-        with self._outcome(), self._shutdown.watching(signal.SIGTERM):
+        with self._outcome(), self._shutdown.watching(signal.SIGTERM), _waking(self._loop):
             self._consumer = asyncio.create_task(self._supervise(consumer))
             try:
                 await asyncio.shield(self._consumer)

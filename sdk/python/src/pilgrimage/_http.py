@@ -6,6 +6,7 @@ poll, and an interrupted one takes its client with it. httpx's own pool slows do
 
 import asyncio
 import ssl
+import threading
 import time
 import weakref
 from collections import deque
@@ -55,6 +56,9 @@ class Http(Protocol):
 
     async def enter(self) -> Scope:
         """Begins a call that may share a request. It must `leave` the scope."""
+
+    def caller(self) -> Callable[[], bool]:
+        """Returns a test of whether the present caller can go on while the one who tests waits."""
 
     async def sleep(self, seconds: float) -> None: ...
 
@@ -151,6 +155,11 @@ class BlockingHttp:
     async def enter(self) -> Scope:
         return self._connections.get().scopes.enter()
 
+    def caller(self) -> Callable[[], bool]:
+        # A signal handler would wait for the call that it has interrupted.
+        thread = threading.get_ident()
+        return lambda: threading.get_ident() != thread
+
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
@@ -246,6 +255,9 @@ class AsyncHttp:
 
     async def enter(self) -> Scope:
         return (await self._connections()).scope
+
+    def caller(self) -> Callable[[], bool]:
+        return asyncio.get_running_loop().is_running
 
     async def send(self, request: Request) -> httpx.Response:
         return (await self._exchange(request, _send)).response

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import httpx
 
 from . import _wire
-from ._errors import AuthError, NotFoundError, PilgrimageError
+from ._errors import AuthError, PilgrimageError
 from ._transport import Transport
 
 # Empty progress for a partition that no topic has. It needs only a worker's rights, and changes nothing.
@@ -26,7 +26,5 @@ async def check_jobs(transport: Transport, route: str, until: Callable[[], bool]
     try:
         await transport.request("POST", f"{route}/jobs/{topic}:{_NO_POSITION}/progress", _NO_PROGRESS, until=until, observe=observe)
     except PilgrimageError as error:
-        if error.code == "route_not_found":
-            raise NotFoundError(f"jobs need nodes of version 0.7.0 or later: {error}", error.code, status=error.status, outcome="refused", problem=error.problem) from None
-        if isinstance(error, AuthError) or error.code == "conflict":
+        if isinstance(error, AuthError) or error.code in ("conflict", "topic_not_found"):
             raise

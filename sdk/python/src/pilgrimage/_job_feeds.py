@@ -1,7 +1,7 @@
 """The rules by which callers share the responses that tell them of their jobs' endings. The time comes in as a value.
 
 A feed is such a response. That of a submission stays open for a moment, in case its callers wait. Further callers gather in rounds,
-which ask for ids alone. One listener of a feed reads it for the others.
+which ask for ids alone. One waiter of a feed reads it for the others.
 """
 
 import copy
@@ -18,12 +18,12 @@ from ._scopes import Scope, Signal
 SHORT_WAIT = 1.0
 # So many callers wait with a request each, which needs no round.
 _MAX_DIRECT = 8
-_MAX_IDS = 10_000
+_FEED_IDS = 10_000
 # Rounds that are not full leave at most this often.
 _PACE = 0.05
-_MAX_SUBMISSIONS = 32
+_SUBMIT_FEEDS = 32
 # Each that nobody reads holds a connection, and gateways limit those of a client.
-_MAX_IDLE_SUBMISSIONS = 2
+_UNCLAIMED_SUBMIT_FEEDS = 2
 _KEEP_SUBMISSION = 5.0
 # For the endings in one submission's feed that nobody waits for yet.
 _MAX_UNCLAIMED_BYTES = 2**20
@@ -32,7 +32,7 @@ _SLACK = 0.05
 
 
 class Next(enum.Enum):
-    """What a listener does that has not learnt its job's ending."""
+    """What a waiter does that has not learnt its job's ending."""
 
     ASK_AGAIN = enum.auto()
     BACK_OFF = enum.auto()
@@ -40,13 +40,13 @@ class Next(enum.Enum):
     GO_ALONE = enum.auto()
 
 
-class Listener:
-    __slots__ = ("deadline", "id", "is_fresh", "news", "signal")
+class Waiter:
+    __slots__ = ("deadline", "id", "is_fresh", "update", "signal")
 
     def __init__(self, id: str, deadline: float, signal: Signal) -> None:
         self.id, self.deadline, self.signal = id, deadline, signal
         self.is_fresh = True
-        self.news: _wire.Job | Next | None = None
+        self.update: _wire.Job | Next | None = None
 
 
 class Feed:
@@ -55,39 +55,39 @@ class Feed:
     def __init__(self, route: str, due: float | None = None) -> None:
         self.route, self.due, self.lines = route, due, JobLines()
         self.ends: float | None = None
-        self.reader: Listener | None = None
-        self.listeners: dict[Listener, None] = {}
-        # The ids that have no line yet, with their listeners.
-        self.pending: dict[str, list[Listener]] = {}
-        # The new jobs that nobody has asked for, with their news.
+        self.reader: Waiter | None = None
+        self.waiters: dict[Waiter, None] = {}
+        # The ids that have no line yet, with their waiters.
+        self.pending: dict[str, list[Waiter]] = {}
+        # The new jobs that nobody has asked for, with their updates.
         self.unclaimed: dict[str, _wire.Job | Next | None] = {}
         self._unclaimed_bytes = 0
 
-    def add(self, listener: Listener) -> None:
-        listener.news = self.unclaimed.pop(listener.id, None)
-        if listener.news is None:
-            self.listeners[listener] = None
-            self.pending.setdefault(listener.id, []).append(listener)
+    def add(self, waiter: Waiter) -> None:
+        waiter.update = self.unclaimed.pop(waiter.id, None)
+        if waiter.update is None:
+            self.waiters[waiter] = None
+            self.pending.setdefault(waiter.id, []).append(waiter)
 
     def depart(self, now: float) -> bool:
-        """Returns whether all listeners of this round are new, so that it should soon merge with others."""
-        self.ends, self.pending = now, {id: listeners for id, listeners in self.pending.items() if listeners}
-        is_fresh = all(listener.is_fresh for listener in self.listeners)
-        for listener in self.listeners:
-            listener.is_fresh = False
+        """Returns whether all waiters of this round are new, so that it should soon merge with others."""
+        self.ends, self.pending = now, {id: waiters for id, waiters in self.pending.items() if waiters}
+        is_fresh = all(waiter.is_fresh for waiter in self.waiters)
+        for waiter in self.waiters:
+            waiter.is_fresh = False
         return is_fresh
 
-    def claim(self, listener: Listener) -> bool:
-        """Whether a listener must read. A read cannot be ended at a deadline, so one whose deadline is too near leaves instead."""
+    def claim(self, waiter: Waiter) -> bool:
+        """Whether a waiter must read. A read cannot be ended at a deadline, so one whose deadline is too near leaves instead."""
         if self.reader is None:
-            if self.ends is None or self.ends <= listener.deadline + _SLACK:
-                self.reader = listener
+            if self.ends is None or self.ends <= waiter.deadline + _SLACK:
+                self.reader = waiter
             else:
-                listener.news = Next.ASK_AGAIN
-        return self.reader is listener
+                waiter.update = Next.ASK_AGAIN
+        return self.reader is waiter
 
     def expected_end(self, since: float) -> float:
-        """By when a reader that nothing holds up has news for a listener that came at `since`, or has sent the request again."""
+        """By when a reader that nothing holds up has an update for a waiter that came at `since`, or has sent the request again."""
         return max(since, self.ends or since)
 
     def tell(self, line: Any, size: int) -> None:
@@ -104,28 +104,28 @@ class Feed:
         """A node that stops, or is short of memory, responds early."""
         self.end(Next.BACK_OFF if self.ends is not None and now + _SLACK < self.ends else Next.ASK_AGAIN)
 
-    def _announce(self, id: str, news: _wire.Job | Next, size: int) -> None:
+    def _announce(self, id: str, update: _wire.Job | Next, size: int) -> None:
         if id in self.unclaimed:
             self._unclaimed_bytes += size
-            self.unclaimed[id] = news if self._unclaimed_bytes <= _MAX_UNCLAIMED_BYTES else Next.ASK_AGAIN
-        for number, listener in enumerate(self.pending.pop(id, ())):
-            if listener in self.listeners:
-                del self.listeners[listener]
-                listener.news = copy.deepcopy(news) if number else news
-                listener.signal.set()
+            self.unclaimed[id] = update if self._unclaimed_bytes <= _MAX_UNCLAIMED_BYTES else Next.ASK_AGAIN
+        for number, waiter in enumerate(self.pending.pop(id, ())):
+            if waiter in self.waiters:
+                del self.waiters[waiter]
+                waiter.update = copy.deepcopy(update) if number else update
+                waiter.signal.set()
 
-    def remove(self, listener: Listener) -> None:
-        self.listeners.pop(listener, None)
-        if listener in (others := self.pending.get(listener.id, [])):
-            others.remove(listener)
-        if self.reader is listener:
+    def remove(self, waiter: Waiter) -> None:
+        self.waiters.pop(waiter, None)
+        if waiter in (others := self.pending.get(waiter.id, [])):
+            others.remove(waiter)
+        if self.reader is waiter:
             self.reader = None
-        if self.reader is None and self.listeners:
+        if self.reader is None and self.waiters:
             # The newest is likely to stay longest.
-            next(reversed(self.listeners)).signal.set()
+            next(reversed(self.waiters)).signal.set()
 
     def is_idle(self) -> bool:
-        return self.reader is None and not self.listeners
+        return self.reader is None and not self.waiters
 
 
 class Feeds:
@@ -161,7 +161,7 @@ class Feeds:
         return dropped
 
     def begin_submission(self, route: str) -> Feed | None:
-        if route not in self._awaited or len(self._submissions) >= _MAX_SUBMISSIONS or len(self._idle()) >= _MAX_IDLE_SUBMISSIONS:
+        if route not in self._awaited or len(self._submissions) >= _SUBMIT_FEEDS or len(self._idle()) >= _UNCLAIMED_SUBMIT_FEEDS:
             return None
         feed = Feed(route)
         self._submissions[feed] = math.inf
@@ -182,35 +182,35 @@ class Feeds:
             if self._by_id.get((feed.route, id)) is feed:
                 del self._by_id[feed.route, id]
 
-    def join(self, route: str, listener: Listener, may_gather: bool, probes: bool, now: float) -> Feed | None:
-        """Returns `None` if the listener must send a request of its own, which it then counts in `direct`.
+    def join(self, route: str, waiter: Waiter, may_gather: bool, probes: bool, now: float) -> Feed | None:
+        """Returns `None` if the waiter must send a request of its own, which it then counts in `direct`.
 
         One that `probes` gets a round to itself, which shows whether a proxy buffers, and ends with its job in any case.
         """
-        feed = self._by_id.pop((route, listener.id), None)
+        feed = self._by_id.pop((route, waiter.id), None)
         if feed is not None and now < self._submissions[feed]:
-            feed.add(listener)
+            feed.add(waiter)
             return feed
         if may_gather and probes and self._probe is None:
             feed = self._probe = Feed(route)
-            feed.add(listener)
+            feed.add(waiter)
             return feed
         if not may_gather or self.direct < _MAX_DIRECT:
             self.direct += 1
             return None
-        name = route, listener.id.partition(":")[0]
+        name = route, waiter.id.partition(":")[0]
         feed = self._gathering[name] = self._gathering.get(name) or Feed(route, self._last_round + _PACE)
-        feed.add(listener)
-        if len(feed.pending) >= _MAX_IDS:
+        feed.add(waiter)
+        if len(feed.pending) >= _FEED_IDS:
             del self._gathering[name]
             feed.due = now
         return feed
 
     def seal(self, feed: Feed, now: float) -> None:
-        """Closes a round to further listeners. The one that stays longest sends it, since all must ask again if its sender is cancelled."""
+        """Closes a round to further waiters. The one that stays longest sends it, since all must ask again if its sender is cancelled."""
         self._stop_gathering(feed)
         self._last_round, feed.due = now, None
-        feed.reader = max(feed.listeners, key=attrgetter("deadline"))
+        feed.reader = max(feed.waiters, key=attrgetter("deadline"))
         feed.reader.signal.set()
 
     def _stop_gathering(self, feed: Feed) -> None:
@@ -218,8 +218,8 @@ class Feeds:
         if self._gathering.get(name) is feed:
             del self._gathering[name]
 
-    def leave(self, feed: Feed, listener: Listener) -> list[Feed]:
-        feed.remove(listener)
+    def leave(self, feed: Feed, waiter: Waiter) -> list[Feed]:
+        feed.remove(waiter)
         if feed is self._probe:
             self._probe = None
         if not feed.is_idle() or (feed.unclaimed and not self._is_closed):

@@ -9,8 +9,8 @@ from contextvars import Context, copy_context
 from typing import Any
 
 from ._handlers import awaited, check_handler, is_unstarted_generator
-from ._outcomes import Reject, is_failure
-from ._records import to_json
+from ._job_values import output_json
+from ._outcomes import is_failure
 from ._running_job import Attempt, RunningJob
 from ._stacks import described, log_error
 from ._transport import log
@@ -106,6 +106,12 @@ def log_failure(attempt: Attempt, error: BaseException | None) -> None:
             log_error(error, "attempt %d of job %s failed", attempt.number, attempt.id)
 
 
+def log_unstored(attempt: Attempt, reason: str) -> None:
+    """Logs why a job whose handler has succeeded gets no result. Any thread can call it."""
+    with suppress(Exception):
+        attempt.context.copy().run(log.error, "job %s has succeeded, but %s", attempt.id, reason)
+
+
 async def _await(attempt: Attempt, pending: Awaitable[object]) -> object:
     attempt.enter_task(pending)
     return _keep(attempt, await awaited(pending))
@@ -129,10 +135,10 @@ def _within(context: Context, coroutine: Coroutine[Any, Any, object]) -> Generat
 
 def _keep(attempt: Attempt, result: object) -> object:
     """Encodes a result in the handler's own thread, because that may run its code. The runner refuses a generator."""
-    if not is_unstarted_generator(result):
+    if not is_unstarted_generator(result) and attempt.stopped is None:
         try:
-            attempt.result = to_json(result)
-        except (TypeError, ValueError, RecursionError) as error:
-            log.error("the result of job %s cannot be encoded as JSON: %s", attempt.id, error)
-            raise Reject(f"the result cannot be encoded as JSON: {error}") from error
+            attempt.result = output_json(result)
+        except Exception as error:
+            attempt.result_error = f"the result cannot be encoded as JSON: {described(error)}"
+            log_unstored(attempt, attempt.result_error)
     return result

@@ -22,6 +22,7 @@ class _Details(NamedTuple):
     ended_at: int | None = None
     result_expired: bool = False
     retried_as: str | None = None
+    result_error: str | None = None
 
 
 class _WithDetails:
@@ -62,6 +63,11 @@ class _WithDetails:
     def result_expired(self) -> bool:
         """Whether it had a result, which retention has deleted."""
         return self._details.result_expired
+
+    @property
+    def result_error(self) -> str | None:
+        """Why it is done without a result: what its handler returned could not be stored."""
+        return self._details.result_error
 
     @property
     def retried_as(self) -> str | None:
@@ -123,6 +129,7 @@ def decode_job(job: _wire.Job) -> Job:
         ended_at=job.get("ended_at"),
         result_expired=bool(job.get("result_expired")),
         retried_as=job.get("retried_as"),
+        result_error=job.get("result_error"),
     )
     object.__setattr__(decoded, "_stored", tuple(details))
     return decoded

@@ -6,31 +6,13 @@ from typing import Any
 
 import httpx
 
-from ._errors import PilgrimageError, from_status
+from ._errors import from_status
 from ._http import Request
 from ._records import from_json
 from ._streams import Stream
 from ._transport import Transport
 
-# A cluster is upgraded node by node, so the route is tried again.
-_MISSING_FOR = 60.0
 _LATE = 0.1
-
-
-def uses_route(transport: Transport) -> bool:
-    return transport.findings.no_job_route_until <= time.monotonic() and transport.may_share()
-
-
-def note_missing_route(transport: Transport, error: PilgrimageError) -> bool:
-    """Returns whether the error comes from an older node, or from a gateway that does not know the route."""
-    if error.problem is not None:
-        is_missing = error.code in ("method_not_allowed", "route_not_found")
-    else:
-        # A gateway may also ask for a login, redirect to one, or show a page.
-        is_missing = error.status == 501 or (not error.retryable and error.status not in (None, 413))
-    if is_missing:
-        transport.findings.no_job_route_until = time.monotonic() + _MISSING_FOR
-    return is_missing
 
 
 def first_ids(response: httpx.Response, line: bytes) -> list[str]:

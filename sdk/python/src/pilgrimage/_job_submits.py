@@ -1,14 +1,13 @@
 """Submitting jobs. Once a program waits for those of a queue, the response stays open for their endings."""
 
 import time
-from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from ._errors import PilgrimageError
+from ._errors import PilgrimageError, name_needed_version
 from ._job_feeds import SHORT_WAIT, Feeds
 from ._job_info import job_id
-from ._job_lines import first_ids, note_missing_route, uses_route
+from ._job_lines import first_ids
 from ._records import Draft, decode_position, json_list
 from ._scopes import Scope
 from ._sender import append
@@ -31,22 +30,19 @@ class _Submission:
     def __init__(self, transport: Transport, scope: Scope, route: str, topic: str, encode: bool) -> None:
         self._transport, self._scope, self._route, self._topic, self._encode = transport, scope, route, topic, encode
         self._topic_route = path("topics", topic)
+        # It makes the node check a plain write as a submission.
+        self._as_jobs = {"pilgrimage-queue": route.rpartition("/")[2]}
 
-    async def send(self, records: list[bytes], key: str, gives_up: Callable[[PilgrimageError], object] = lambda _: False, **options: Any) -> list[Any]:
-        """Returns ids, or the positions from an older node. Both routes recognise a retry of the other."""
-        transport = self._transport
-
-        def stops(error: PilgrimageError) -> object:
-            return note_missing_route(transport, error) or gives_up(error)
-
-        if uses_route(transport):
-            try:
-                return await self._post(b'{"jobs":%b}' % json_list(records), idempotency_key=key, has_records=True, gives_up=stops, **options)
-            except PilgrimageError as error:
-                if not note_missing_route(transport, error):
-                    raise
-                options["uncertain"] = error.outcome != "refused"
-        return await append(transport, self._topic_route, records, self._encode, key, gives_up=gives_up, **options)
+    async def send(self, records: list[bytes], key: str, **options: Any) -> list[Any]:
+        """Returns ids, or without sharing the positions of a plain write."""
+        if not self._transport.may_share():
+            return await append(self._transport, self._topic_route, records, self._encode, key, extra_headers=self._as_jobs, **options)
+        try:
+            return await self._post(b'{"jobs":%b}' % json_list(records), idempotency_key=key, has_records=True, **options)
+        except PilgrimageError as error:
+            if error.code in ("method_not_allowed", "route_not_found") or (error.problem is None and error.status in (200, 403, 404, 405, 501)):
+                name_needed_version(error, ", and share=False if a proxy or a mock lacks this route")
+            raise
 
     async def _post(self, body: bytes, **options: Any) -> list[str]:
         transport, mutex, feeds = self._transport, self._scope.mutex, self._scope.part(Feeds)

@@ -8,15 +8,15 @@ import httpx
 
 from ._errors import PilgrimageError, UnavailableError
 from ._http import Request
-from ._job_feeds import SHORT_WAIT, Feed, Feeds, Listener, Next, until_merge
+from ._job_feeds import SHORT_WAIT, Feed, Feeds, Next, Waiter, until_merge
 from ._job_info import Job, decode_job, job_route
-from ._job_lines import first_ids, note_missing_route, uses_route
+from ._job_lines import first_ids
 from ._scopes import Scope
 from ._time import duration_text
 from ._transport import STOP_CHECK_INTERVAL, Query, Transport
 
 # A node waits for up to a minute, but many proxies end a request sooner.
-_MAX_WAIT = 25.0
+_LONG_WAIT = 25.0
 _MAX_BACKOFF = 2.0
 # An id as a node writes it. Another would not be recognised in a line, or would have its whole round refused.
 _PLAIN_ID = re.compile(r"[^:]{1,249}:(0|[1-9]\d{0,8})(:(0|[1-9]\d{0,17})){2}")
@@ -27,7 +27,7 @@ class Wait:
 
     def __init__(self, transport: Transport, scope: Scope, route: str, id: str, wait: float) -> None:
         self._transport, self._route, self._mutex, self._feeds = transport, route, scope.mutex, scope.part(Feeds)
-        self._scope, self._listener = scope, Listener(id, time.monotonic() + wait, scope.signal())
+        self._scope, self._waiter = scope, Waiter(id, time.monotonic() + wait, scope.signal())
         # A shorter wait could not read a submission's response.
         self._is_long = wait >= SHORT_WAIT
         if self._is_long:
@@ -35,11 +35,11 @@ class Wait:
                 self._feeds.note_wait(route)
 
     def _left(self) -> float:
-        return max(self._listener.deadline - time.monotonic(), 0)
+        return max(self._waiter.deadline - time.monotonic(), 0)
 
     async def run(self) -> Job | None:
         """Returns `None` if the time is over, and the job's state is unknown."""
-        listener, backoff, may_gather = self._listener, STOP_CHECK_INTERVAL, bool(_PLAIN_ID.fullmatch(self._listener.id))
+        waiter, backoff, may_gather = self._waiter, STOP_CHECK_INTERVAL, bool(_PLAIN_ID.fullmatch(self._waiter.id))
         overdue: Feed | None = None
         findings = self._transport.findings
         # Submissions stay open only once a response has shown that no proxy would hold them up.
@@ -47,7 +47,7 @@ class Wait:
         while self._left():
             self._transport.check_open()
             with self._mutex:
-                feed = self._feeds.join(self._route, listener, may_gather and uses_route(self._transport), probes, time.monotonic())
+                feed = self._feeds.join(self._route, waiter, may_gather and self._transport.may_share(), probes, time.monotonic())
             probes = False
             if feed is None:
                 try:
@@ -63,64 +63,64 @@ class Wait:
                 await self._transport.sleep(min(self._left(), STOP_CHECK_INTERVAL))
                 continue
             await self._listen(feed)
-            if isinstance(listener.news, dict):
-                return decode_job(listener.news)
-            overdue = feed if listener.news is None else None
-            may_gather = may_gather and listener.news not in (None, Next.GO_ALONE)
-            if listener.news is Next.BACK_OFF:
+            if isinstance(waiter.update, dict):
+                return decode_job(waiter.update)
+            overdue = feed if waiter.update is None else None
+            may_gather = may_gather and waiter.update not in (None, Next.GO_ALONE)
+            if waiter.update is Next.BACK_OFF:
                 await self._transport.sleep(min(self._left(), backoff))
                 backoff = min(2 * backoff, _MAX_BACKOFF)
         return None
 
     async def _ask_alone(self) -> Job:
         def query() -> Query:
-            return {"wait": duration_text(min(self._left(), _MAX_WAIT))}
+            return {"wait": duration_text(min(self._left(), _LONG_WAIT))}
 
         try:
-            route, timeout = job_route(self._route, self._listener.id), min(self._left(), _MAX_WAIT) + self._transport.timeout
+            route, timeout = job_route(self._route, self._waiter.id), min(self._left(), _LONG_WAIT) + self._transport.timeout
             return decode_job(await self._transport.json("GET", route, query=query, timeout=timeout, until=lambda: not self._left()))
         finally:
             with self._mutex:
                 self._feeds.direct -= 1
 
     async def _listen(self, feed: Feed) -> None:
-        """Returns once the listener has news, at its deadline, or when the one that reads for it is overdue."""
-        listener, can_wait, began = self._listener, True, time.monotonic()
+        """Returns once the waiter has an update, at its deadline, or when the one that reads for it is overdue."""
+        waiter, can_wait, began = self._waiter, True, time.monotonic()
         try:
             while left := self._left():
                 with self._mutex:
-                    must_read = listener.news is None and feed.claim(listener)
+                    must_read = waiter.update is None and feed.claim(waiter)
                 if must_read and feed.due is not None:
                     await self._gather(feed, feed.due)
                     continue
                 if must_read:
                     await self._read(feed)
                 until_overdue = feed.expected_end(began) + self._scope.leader_timeout - time.monotonic()
-                if listener.news is not None or until_overdue <= 0:
+                if waiter.update is not None or until_overdue <= 0:
                     return
-                await listener.signal.wait(min(left, until_overdue))
+                await waiter.signal.wait(min(left, until_overdue))
         except GeneratorExit:
             can_wait = False
             raise
         finally:
             with self._mutex:
-                unused = self._feeds.leave(feed, listener)
+                unused = self._feeds.leave(feed, waiter)
             if unused and can_wait:
                 await feed.lines.close()
 
     async def _gather(self, feed: Feed, due: float) -> None:
-        await self._listener.signal.tick()
+        await self._waiter.signal.tick()
         if (pause := due - time.monotonic()) > 0:
             await self._transport.sleep(pause)
         with self._mutex:
             self._feeds.seal(feed, time.monotonic())
 
     async def _read(self, feed: Feed) -> None:
-        """Reads for all listeners until this one has news."""
+        """Reads for all waiters until this one has an update."""
         try:
             if feed.ends is None:
                 await self._send_round(feed)
-            while self._listener.news is None:
+            while self._waiter.update is None:
                 lines = await feed.lines.read()
                 with self._mutex:
                     for line, size in lines:
@@ -144,7 +144,7 @@ class Wait:
         def query() -> Query:
             nonlocal wait
             now = time.monotonic()
-            wait = min(self._left(), until_merge(now) if is_short else _MAX_WAIT)
+            wait = min(self._left(), until_merge(now) if is_short else _LONG_WAIT)
             feed.ends = now + wait
             return {"wait": duration_text(wait)}
 
@@ -159,7 +159,6 @@ class Wait:
                 query=query,
                 timeout=transport.timeout,
                 until=lambda: not self._left(),
-                gives_up=lambda error: note_missing_route(transport, error),
                 send=send,
             )
             first_ids(response, feed.lines.first)

@@ -11,14 +11,14 @@ from typing import Any
 import httpx
 
 from . import _wire
-from ._errors import AuthError, NotFoundError, PilgrimageError
+from ._errors import AuthError, NotFoundError, PilgrimageError, name_needed_version
 from ._handlers import LAST_TIMEOUT, POLL_WAIT, Runner
 from ._job_check import check_jobs
 from ._job_deadlines import BUSY_TIMES, is_too_near, moved_timeout, node_timeout
-from ._job_handler import log_failure
+from ._job_handler import log_failure, log_unstored
 from ._job_info import job_id
 from ._locks import MAX_ACKNOWLEDGEMENTS, MAX_RESULT_BYTES, Result, Verdicts, renewal
-from ._outcomes import Outcome, Reject, Retry, Snooze, outcome_of
+from ._outcomes import Outcome, Reject, Retry, Snooze, outcome_of, shortened
 from ._records import decode_message, json_list, to_json
 from ._running_job import Attempt, RunningJob, StopReason
 from ._stacks import stack_of
@@ -32,18 +32,33 @@ GRACE = 20
 _STOP_TIMEOUT = 2.0
 _WATCH_INTERVAL = 0.05
 _MAX_SENDERS = 32
+_OFFLINE_BACKOFF = 1.0
 # While a job has waited this long for its handler to begin, the worker takes no others.
 _BEGIN_TIMEOUT = 1.0
-# From this cluster level on, nodes know deadlines, last attempts and stack traces. Older nodes refuse those fields.
-_DETAILS_LEVEL = 9
+# From this cluster level on, nodes store why a job has no result.
+_RESULT_ERROR_LEVEL = 10
 _LOST = "it was cancelled, or its lock was lost"
 _SHUTDOWN = "the worker shuts down"
+
+
+def _concerns_every_job(error: PilgrimageError) -> bool:
+    return isinstance(error, AuthError) or error.code in ("topic_not_found", "limit_reached", "conflict")
+
+
+def _refusal(what: str, error: PilgrimageError) -> str:
+    """Callers see it, and the error's own message has the node's address."""
+    return f"the {what} was refused: {error.problem['detail'] if error.problem else f'status {error.status}' if error.status else error.code}"
+
+
+def _result_field(attempt: Attempt) -> bytes:
+    return b'"value":%b' % attempt.result if attempt.result_error is None else b'"error":%b' % to_json(shortened(attempt.result_error))
 
 
 class JobWorker(Worker):
     """A job keeps its lock until its output is stored. Further threads send its progress, and watch the time limits.
 
     A result is a verdict. If that is large, fails or is refused, the job's own route takes it, and retries or says why.
+    A job whose handler has succeeded is accepted even if none of its output can be stored.
     """
 
     # A renewal is how a worker learns of a cancellation.
@@ -62,7 +77,8 @@ class JobWorker(Worker):
         # The tokens of the handlers that still run, but have lost their places. `_mutex` guards it.
         self._replaced: set[str] = set()
         self._is_watching = True
-        self._has_details = self._has_level = False
+        # The highest that a response has named. A mock names none, and a proxy may drop the header.
+        self._level = 0
         self._last_begin = self._caught_up_at = -math.inf
         # Whether the handlers' event loop owes a response, and whether a handler was given up meanwhile. `_mutex` guards both.
         self._awaits_loop = self._loop_hangs = False
@@ -81,27 +97,23 @@ class JobWorker(Worker):
         super()._acquire_all()
 
     def _note_level(self, response: httpx.Response) -> None:
-        if not self._has_details and (level := response.headers.get("pilgrimage-cluster-level", "")).isdecimal():
-            self._has_level = True
-            if int(level) >= _DETAILS_LEVEL:
-                self._has_details = True
-
-    def _node_timeout(self) -> float | None:
-        return node_timeout() if self._has_details else None
+        if (level := response.headers.get("pilgrimage-cluster-level", "")).isdecimal():
+            self._level = max(self._level, int(level))
 
     def _acquire_request(self, wanted: int, wait: float) -> _wire.AcquireRequest:
         request = super()._acquire_request(wanted, wait)
-        if self._has_details:
-            request["last_attempts"] = True
-        if timeout := self._node_timeout():
+        request["last_attempts"] = True
+        if timeout := node_timeout():
             request["timeout"] = duration_text(timeout)
         return request
 
     def _post_acquire(self, request: _wire.AcquireRequest, verdicts: Verdicts, timeout: float, **options: Any) -> _wire.Acquired:
-        acquired = super()._post_acquire(request, verdicts, timeout, observe=self._note_level, **options)
-        if "last_attempts" in request:
-            acquired.setdefault("last_attempts", [])
-        return acquired
+        try:
+            return super()._post_acquire(request, verdicts, timeout, observe=self._note_level, **options)
+        except PilgrimageError as error:
+            if error.code == "invalid_body" and not verdicts:
+                name_needed_version(error)
+            raise
 
     def _acknowledge(self, verdicts: Verdicts, renewals: list[_wire.Renew], timeout: float) -> list[str]:
         now = time.monotonic()
@@ -113,7 +125,7 @@ class JobWorker(Worker):
 
     def _add_timeouts(self, renewals: list[_wire.Renew], now: float) -> list[Attempt]:
         """Returns the attempts whose deadlines the renewals will move."""
-        if (whole := self._node_timeout()) is None:
+        if (whole := node_timeout()) is None:
             return []
         moved = []
         for entry in renewals:
@@ -140,7 +152,7 @@ class JobWorker(Worker):
     def _before_begin(self, attempt: Attempt) -> None:
         """Handlers that hold the GIL one after another leave the other threads no time to move the deadlines of the jobs that wait."""
         now = time.monotonic()
-        if is_too_near(attempt, now) and self._node_timeout() and self._caught_up_at + LAST_TIMEOUT <= now:
+        if is_too_near(attempt, now) and node_timeout() and self._caught_up_at + LAST_TIMEOUT <= now:
             with self._mutex:
                 idle = [other for other in self._attempts.values() if other.began is None or other.has_ended]
             self._renew_now(idle, LAST_TIMEOUT)
@@ -154,17 +166,10 @@ class JobWorker(Worker):
     def _is_too_late(self, has_waited: bool) -> bool:
         return self._runner.stopping()
 
-    def _give_back(self, messages: list[_wire.Message]) -> list[_wire.Message]:
-        with self._mutex:
-            for message in messages:
-                self._locks.handled(message["token"], Snooze())
-        self._has_verdicts()
-        return []
-
     def _start(self, delivery: _wire.Message, acquired: _wire.Acquired, since: float) -> None:
-        message, last = decode_message(delivery), acquired.get("last_attempts")
+        message, last = decode_message(delivery), acquired.get("last_attempts") or ()
         id = job_id(message.topic, message.partition, message.offset, message.timestamp)
-        attempt = Attempt(id, delivery, since, None if last is None else message.token in last, self._before_begin, self._send_soon)
+        attempt = Attempt(id, delivery, since, message.token in last, self._before_begin, self._send_soon)
         with self._mutex:
             self._attempts[attempt.token] = attempt
         job = RunningJob(**{field.name: getattr(message, field.name) for field in fields(message)}, id=attempt.id, _attempt=attempt)
@@ -175,7 +180,7 @@ class JobWorker(Worker):
         outcome: Outcome | None = Retry()
         try:
             # A node stores a stack only with a reason.
-            outcome = None if error is None else outcome_of(error, needs_reason=self._has_details)
+            outcome = None if error is None else outcome_of(error, needs_reason=True)
             # The failure may have come from the hook or the runner.
             attempt.context.copy().run(log_failure, attempt, error)
             if error is not None and attempt.stopped is None:
@@ -184,7 +189,7 @@ class JobWorker(Worker):
             attempt.end(outcome)
 
     def _add_stack(self, outcome: Outcome | None, error: Exception) -> None:
-        if self._has_details and isinstance(outcome, Retry | Reject):
+        if isinstance(outcome, Retry | Reject):
             outcome._stack = stack_of(error)
 
     def _lost(self, response: _wire.Acquired | _wire.Acknowledged) -> None:
@@ -208,11 +213,11 @@ class JobWorker(Worker):
         if attempt.stop(reason, why, outcome, error, unless_begun):
             attempt.context.copy().run(log.warning, "stopping job %s: %s", attempt.id, why)
 
-    def _settle(self, attempt: Attempt, outcome: Outcome | None, frees_place: bool = False) -> None:
-        """Only the first outcome counts. Without one, a stored result has accepted the job."""
+    def _settle(self, attempt: Attempt, outcome: Outcome | None, frees_place: bool = False, is_stored: bool = False) -> None:
+        """Only the first outcome counts. `None` accepts the job, unless a result that `is_stored` has done so."""
         with self._mutex:
             is_first = self._attempts.pop(attempt.token, None) is not None
-            if is_first and outcome is None:
+            if is_first and is_stored:
                 self._locks.forget(attempt.token)
             elif is_first:
                 self._locks.handled(attempt.token, outcome)
@@ -220,7 +225,7 @@ class JobWorker(Worker):
                 self._replaced.remove(attempt.token)
             elif frees_place:
                 self._places.running -= 1
-        if is_first and outcome is None:
+        if is_first and is_stored:
             self._standby.drop([attempt.token])
         self._has_verdicts()
 
@@ -256,9 +261,11 @@ class JobWorker(Worker):
                 attempt.context.copy().run(self._give_up, attempt)
             else:
                 self._settle(attempt, stopped.outcome)
-        elif grace_end + _STOP_TIMEOUT <= now:
-            # Its output could not be stored in time.
-            self._settle(attempt, attempt.outcome or Snooze())
+        elif stopped is None and grace_end + _STOP_TIMEOUT <= now:
+            # The handler has ended, because it would have been stopped otherwise.
+            if attempt.outcome is None:
+                log_unstored(attempt, "the worker shuts down before the node has confirmed its result")
+            self._settle(attempt, attempt.outcome)
 
     def _await_loop(self, hangs: bool) -> None:
         """Takes no jobs until the handlers' event loop responds."""
@@ -299,33 +306,50 @@ class JobWorker(Worker):
         if (batch := attempt.take()) is None:
             return
         if batch:
-            if outcome := self._store(attempt, "progress", b'"values":%b' % json_list(batch), uuid.uuid4().hex):
-                if isinstance(outcome, Snooze):
-                    self._stop(attempt, "shutdown", _SHUTDOWN, outcome)
-                else:
-                    self._stop(attempt, "lock_lost", getattr(outcome, "reason", None) or _LOST, outcome)
-                attempt.discard(outcome)
+            if error := self._store(attempt, "progress", b'"values":%b' % json_list(batch), uuid.uuid4().hex):
+                self._progress_failed(attempt, error)
+                attempt.discard()
             attempt.sent(batch)
             self._send_soon(attempt)
             return
         self._finish(attempt)
 
+    def _progress_failed(self, attempt: Attempt, error: PilgrimageError) -> None:
+        """Stops the handler. One that has ended keeps its outcome."""
+        is_fatal = _concerns_every_job(error)
+        if not is_fatal and (error.retryable or error.code == "lock_lost" or isinstance(error, NotFoundError)):
+            log.info("the progress of job %s was not stored: %s", attempt.id, error)
+            if error.code == "lock_lost" and attempt.stopped is None and not attempt.has_ended:
+                # Only the response to a renewal has the cause.
+                self._renew_now([attempt], self._transport.timeout)
+            self._stop(attempt, "lock_lost", _LOST, Retry(0))
+            return
+        reason = _refusal("progress", error)
+        attempt.context.copy().run(log.error, "job %s: %s", attempt.id, reason)
+        # The job is not at fault, and must outlast any number of restarts of such a worker.
+        if is_fatal:
+            self._stop(attempt, "shutdown", _SHUTDOWN, Snooze())
+        else:
+            self._stop(attempt, "lock_lost", reason, Retry(reason=reason))
+
     def _finish(self, attempt: Attempt) -> None:
         """The handler has ended, and its progress is stored. This may run on its event loop, so it does no I/O."""
-        if attempt.outcome is not None:
+        if attempt.outcome is not None or self._has_nothing_to_store(attempt):
             self._settle(attempt, attempt.outcome, frees_place=True)
             return
-        # What has named no level is an older node, or a mock of one.
-        can_complete = self._has_level and self._completes_from <= time.monotonic()
         with self._mutex:
-            is_verdict = can_complete and attempt.token in self._attempts and len(attempt.result) <= MAX_RESULT_BYTES
+            # What has named no level may be a mock, which expects a request for each result.
+            is_verdict = self._level > 0 and attempt.token in self._attempts and len(attempt.result) <= MAX_RESULT_BYTES
             if is_verdict:
-                self._locks.handled(attempt.token, Result(attempt.id, attempt.result, attempt.has_progress))
+                self._locks.handled(attempt.token, Result(attempt.id, _result_field(attempt), attempt.has_progress))
                 self._places.running -= 1
         if is_verdict:
             self._has_verdicts()
         else:
             self._in_sender(self._store_result, attempt)
+
+    def _has_nothing_to_store(self, attempt: Attempt) -> bool:
+        return attempt.result_error is not None and self._level < _RESULT_ERROR_LEVEL
 
     def _results_ended(self, settled: list[str], unstored: list[str]) -> None:
         with self._mutex:
@@ -339,31 +363,37 @@ class JobWorker(Worker):
         self._to_acquire.set()
 
     def _store_result(self, attempt: Attempt) -> None:
-        self._settle(attempt, self._store(attempt, "result", b'"value":%b' % attempt.result, None), frees_place=True)
+        """Stores the result, or else why it has none, or else only accepts the job."""
+        error = self._store(attempt, "result", _result_field(attempt), None)
+        if error is None:
+            self._settle(attempt, None, frees_place=True, is_stored=True)
+        elif error.retryable or error.code == "lock_lost":
+            log.info("the result of job %s was not stored: %s", attempt.id, error)
+            # A cancelled job keeps its place until it gets a verdict.
+            self._settle(attempt, Retry(0), frees_place=True)
+        else:
+            had_value, attempt.result_error = attempt.result_error is None, _refusal("result", error)
+            log_unstored(attempt, attempt.result_error)
+            if had_value and not _concerns_every_job(error) and not self._has_nothing_to_store(attempt):
+                self._store_result(attempt)
+            else:
+                self._settle(attempt, None, frees_place=True)
 
-    def _store(self, attempt: Attempt, what: str, field: bytes, key: str | None) -> Outcome | None:
-        """Retries until the attempt is settled. Returns how to settle it if its progress or result was not stored."""
-        if attempt.token not in self._attempts:
-            return Retry(0)
+    def _store(self, attempt: Attempt, what: str, field: bytes, key: str | None) -> PilgrimageError | None:
+        """Returns the refusal, if any. It is retryable only if the attempt was settled meanwhile."""
         route, body = f"{self._route}/jobs/{attempt.id}/{what}", b'{"token":%b,%b}' % (to_json(attempt.token), field)
-        try:
-            finish(self._transport.request("POST", route, body, idempotency_key=key, until=lambda: attempt.token not in self._attempts))
-        except PilgrimageError as error:
-            if isinstance(error, AuthError) or error.code == "topic_not_found":
-                # The job is not at fault, and must outlast any number of restarts of such a worker.
-                self._fail(error)
-                return Snooze()
-            is_fatal = error.code in ("conflict", "route_not_found")
-            if not is_fatal and (error.retryable or error.code == "lock_lost" or isinstance(error, NotFoundError)):
-                log.info("the %s of job %s was not stored: %s", what, attempt.id, error)
-                if error.code == "lock_lost" and self._has_details and attempt.stopped is None and not attempt.has_ended:
-                    # Only the response to a renewal has the cause.
-                    self._renew_now([attempt], self._transport.timeout)
-                return Retry(0)
-            reason = f"the {what} was refused: {error.problem['detail'] if error.problem else error}"
-            attempt.context.copy().run(log.error, "job %s: %s", attempt.id, reason)
-            if is_fatal:
-                # Every other job would run in vain too. Such a node may be too old to snooze this one.
-                self._fail(error)
-            return Reject(reason) if what == "result" and (error.status == 413 or error.code == "invalid_record") else Retry(reason=reason)
-        return None
+        while attempt.token in self._attempts:
+            try:
+                finish(self._transport.request("POST", route, body, idempotency_key=key, until=lambda: attempt.token not in self._attempts))
+            except PilgrimageError as error:
+                if _concerns_every_job(error):
+                    # Further jobs would lose their results too.
+                    self._fail(error)
+                if error.retryable or error.status != 503:
+                    return error
+                # A partition that is offline can return, and the job's work would be lost.
+                log.warning("%s; retrying in %g s", error, _OFFLINE_BACKOFF)
+                time.sleep(_OFFLINE_BACKOFF)
+            else:
+                return None
+        return PilgrimageError("the worker has given the job up", "not_sent", outcome="refused", retryable=True)

@@ -32,7 +32,7 @@ class AsyncJobCalls:
     async def submit(
         self, value: object, *, topic: str | None = None, encode: bool = False, idempotency_key: str | None = None, **options: Unpack[RecordOptions]
     ) -> str:
-        """Stores a job, and returns its id. `topic` is one of the queue's topics, by default that of the queue's name."""
+        """Stores a job, and returns its id. It creates a missing queue. `topic` is one of the queue's topics, by default that of the queue's name."""
         topic = self._queue if topic is None else topic
         return await submit(self._transport, self._route, topic, Draft(value, options, encode), encode, idempotency_key)
 

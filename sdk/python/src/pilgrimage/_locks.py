@@ -18,10 +18,10 @@ _REASON_BYTES = 6 * 1024
 
 
 class Result(NamedTuple):
-    """Accepts a job, and stores `value`, which is JSON."""
+    """Accepts a job, and stores `field`, which is its `"value":…` or `"error":…` in JSON."""
 
     id: str
-    value: bytes
+    field: bytes
     has_progress: bool
 
 
@@ -58,11 +58,11 @@ def snooze(token: str, outcome: Snooze) -> _wire.Snooze:
 
 
 def _completion(token: str, result: Result) -> bytes:
-    return b'{"token":%b,"id":%b,"has_progress":%b,"value":%b}' % (to_json(token), to_json(result.id), b"true" if result.has_progress else b"false", result.value)
+    return b'{"token":%b,"id":%b,"has_progress":%b,%b}' % (to_json(token), to_json(result.id), b"true" if result.has_progress else b"false", result.field)
 
 
 def acknowledgement(verdicts: Verdicts, renewals: list[_wire.Renew]) -> bytes:
-    """The body of a request. Older nodes refuse `snooze` and `complete` even when they are empty."""
+    """The body of a request."""
     request: _wire.AcknowledgeRequest = {"accept": [], "release": [], "reject": [], "renew": renewals}
     completions = []
     for token, verdict in verdicts.items():
@@ -86,7 +86,7 @@ def with_field(body: bytes, name: bytes, value: bytes) -> bytes:
 
 def _size(verdict: Outcome | Result | None) -> int:
     if isinstance(verdict, Result):
-        return len(verdict.id) + len(verdict.value)
+        return len(verdict.id) + len(verdict.field)
     if isinstance(verdict, Reject) or (isinstance(verdict, Retry) and verdict.reason):
         return _REASON_BYTES + (len(to_json(verdict._stack)) if verdict._stack else 0)
     return 0

@@ -54,8 +54,12 @@ class AsyncMessages:
         """Sends the chosen dead letters back to their topics, or else up to `limit` of all, and returns how many. Logs a warning if letters remain."""
         if letters is not None:
             return await self._on_letters("redrive", "redriven", letters)
-        result: _wire.Redriven = await self._transport.json("POST", f"{self._route}/redrive", {"max": limit}, idempotent=False)
-        return result["redriven"]
+        total, until = 0, "now"
+        while until:
+            body, headers = {"max": limit - total}, {"pilgrimage-until": until}
+            result: _wire.Redriven = await self._transport.json("POST", f"{self._route}/redrive", body, extra_headers=headers, idempotent=False)
+            total, until = total + result["redriven"], result.get("until") or ""
+        return total
 
     async def discard(self, letters: Iterable[Record]) -> int:
         """Discards the chosen dead letters, and returns how many were neither discarded nor redriven before."""

@@ -8,17 +8,9 @@ _MASK = 0xFFFFFFFF
 _MAX_CACHED_LENGTH = 128
 
 
-def _as_stored(key: str) -> bytes:
-    try:
-        return key.encode()
-    except UnicodeEncodeError:
-        # A node replaces half of a surrogate pair.
-        return key.encode("utf-16", "surrogatepass").decode("utf-16", "replace").encode()
-
-
 def murmur2(key: str | bytes) -> int:
     """The hash of a key, without its sign bit."""
-    data = _as_stored(key) if isinstance(key, str) else key
+    data = key.encode() if isinstance(key, str) else key
     words, rest = divmod(len(data), 4)
     state = 0x9747B28C ^ len(data)
     word: int

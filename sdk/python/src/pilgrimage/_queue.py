@@ -28,14 +28,14 @@ class AsyncQueueCalls(AsyncMessages):
     def __init__(self, transport: Transport, name: str) -> None:
         super().__init__(transport, path("queues", name))
 
-    async def configure(self, **settings: Unpack[_wire.QueuePatch]) -> _wire.QueueSettings:
-        """Creates the queue, or changes the given settings."""
+    async def configure(self, *, force: bool = False, **settings: Unpack[_wire.QueuePatch]) -> _wire.QueueSettings:
+        """Creates the queue, or changes the given settings. Removing a topic with unfinished messages needs `force`."""
         body: dict[str, Any] = dict(settings)
         for name in body.keys() & {"lock", "backoff", "max_backoff"}:
             body[name] = duration_text(body[name])
         if "start" in settings:
             body["start"] = start_text(settings["start"])
-        queue: _wire.QueueSettings = await self._transport.json("PUT", self._route, body)
+        queue: _wire.QueueSettings = await self._transport.json("PUT", self._route, body, query={"force": force})
         return queue
 
     async def describe(self) -> _wire.Queue:
@@ -74,7 +74,8 @@ class AsyncQueueCalls(AsyncMessages):
     async def _acknowledge(self, request: _wire.AcknowledgeRequest) -> list[str]:
         if not any(request.values()):
             return []
-        response: _wire.Acknowledged = await self._transport.json("POST", f"{self._route}/acknowledge", request, timeout=self._transport.timeout)
+        with self._transport.writing():
+            response: _wire.Acknowledged = await self._transport.json("POST", f"{self._route}/acknowledge", request, timeout=self._transport.timeout, admitted=True)
         return response["lost"]
 
 

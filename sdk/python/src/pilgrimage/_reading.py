@@ -26,9 +26,11 @@ def _offsets(position: str) -> dict[str, int]:
 class Reader:
     """Reads page by page. Each page names the start of the next, so a retry neither skips nor repeats a record."""
 
-    def __init__(self, transport: Transport, topic: str, start: ReadStart, follow: bool, decode: bool, partition: int | None, key: str | bytes | None) -> None:
+    def __init__(
+        self, transport: Transport, topic: str, start: ReadStart, follow: bool, decode: bool, partition: int | None, key: str | bytes | None, redriven: bool
+    ) -> None:
         self._transport, self._topic, self._follow = transport, topic, follow
-        self._query: dict[str, str | bytes | int | None] = {"limit": _PAGE_RECORDS, "decode": decode, "key": key}
+        self._query: dict[str, str | bytes | int | None] = {"limit": _PAGE_RECORDS, "decode": decode, "key": key, "redriven": redriven}
         self._route = path("topics", topic, "/records" if partition is None else f"/partitions/{partition:d}/records")
         if not isinstance(start, Mapping):
             self._position = start_text(start)

@@ -2,6 +2,7 @@
 
 import enum
 import json
+import re
 from base64 import b64decode, b64encode
 from binascii import b2a_base64
 from collections.abc import Iterable, Mapping
@@ -85,11 +86,27 @@ class Delayed(Record):
 
 _BINARY = (bytes, bytearray, memoryview)
 _encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
+# Python gives a file name or an argument that is not UTF-8 such a character for each bad byte.
+_ESCAPED_BYTE = re.compile("(?<![\ud800-\udbff])[\udc80-\udcff]")
 
 
 def to_json(value: object) -> bytes:
-    # Half of a surrogate pair has no UTF-8. As an escape, it is replaced by the node.
-    return _encode(value).encode(errors="backslashreplace")
+    text = _encode(value)
+    try:
+        return text.encode()
+    except UnicodeEncodeError:
+        if found := _ESCAPED_BYTE.search(text):
+            raise ValueError(f"the text has the escaped byte {found[0]!a}, which JSON cannot hold; pass bytes, as from os.fsencode") from None
+        # What remains is half of an emoji that was cut. As an escape, it is replaced by the node.
+        return text.encode(errors="backslashreplace")
+
+
+def _exact(what: str, text: str) -> bytes:
+    """The JSON of a name. If the node replaced a character, two names could become one."""
+    try:
+        return _encode(text).encode()
+    except UnicodeEncodeError:
+        raise ValueError(f"{what} {text[:100]!a} has a lone surrogate, which UTF-8 cannot hold; remove it, or pass a key as bytes") from None
 
 
 def from_json(text: bytes) -> Any:
@@ -130,7 +147,7 @@ def _parts(value: object, options: RecordOptions, encode: bool) -> tuple[bytes, 
         fields = b'"value":%b' % to_json(None if value is TOMBSTONE else value)
     if (key := options.get("key")) is not None:
         if isinstance(key, str):
-            fields += b',"key":%b' % to_json(key)
+            fields += b',"key":%b' % _exact("the key", key)
         elif isinstance(key, _BINARY):
             fields += b',"key_base64":"%b"' % b2a_base64(key, newline=False)
         else:
@@ -162,6 +179,7 @@ def _add_options(record: _wire.NewRecord, options: RecordOptions) -> None:
 
 
 def _encode_header(name: str, value: str | bytes) -> list[str]:
+    _exact("the header name", str(name))
     if isinstance(value, str):
         return [name, value]
     if isinstance(value, _BINARY):

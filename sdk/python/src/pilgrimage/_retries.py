@@ -16,8 +16,6 @@ _MAX_FREEZES = 3
 class Findings:
     """What responses have shown about the nodes and the proxies before them."""
 
-    # A monotonic time.
-    no_job_route_until: float = 0
     has_submitted: bool = False
     # Whether lines were seen to arrive at once. A proxy may hold back each response until it is complete.
     streams: bool = False

@@ -13,8 +13,9 @@ from types import TracebackType
 from typing import Any, Literal, NamedTuple
 
 from . import _wire
+from ._job_values import output_json
 from ._outcomes import Outcome
-from ._records import Message, to_json
+from ._records import Message
 from ._stacks import present_traceback
 
 _BUFFER_BYTES = 2**20
@@ -43,7 +44,7 @@ class Attempt:
     """`before_begin` is called in the handler's thread. `on_output` is called when there is something to send, and not again until `take` has found nothing."""
 
     def __init__(
-        self, id: str, delivery: _wire.Message, since: float, is_last: bool | None, before_begin: Callable[["Attempt"], object], on_output: Callable[["Attempt"], object]
+        self, id: str, delivery: _wire.Message, since: float, is_last: bool, before_begin: Callable[["Attempt"], object], on_output: Callable[["Attempt"], object]
     ) -> None:
         self.id, self.token, self.number, self.lock = id, delivery["token"], delivery["attempt"], delivery["lock_ms"] / 1000
         self.is_last, self._before_begin, self._on_output = is_last, before_begin, on_output
@@ -58,6 +59,8 @@ class Attempt:
         # What the handler has returned, as JSON, or else what it has raised.
         self.result = b"null"
         self.outcome: Outcome | None = None
+        # Why what it has returned cannot be stored.
+        self.result_error: str | None = None
         self._mutex = threading.Lock()
         self._values: deque[bytes] = deque()
         self._bytes, self._is_sending = 0, False
@@ -141,12 +144,10 @@ class Attempt:
             self._is_sending = bool(batch) or self.has_ended
             return batch if self._is_sending else None
 
-    def discard(self, outcome: Outcome) -> None:
-        """Drops the progress after a batch that was not stored, and with it any result, so that readers see no gap."""
+    def discard(self) -> None:
+        """Drops the progress after a batch that was not stored, so that readers see no gap."""
         with self._mutex:
             self._values.clear()
-            if self.has_ended:
-                self.outcome = self.outcome or outcome
 
     def sent(self, batch: list[bytes]) -> None:
         with self._mutex:
@@ -187,20 +188,20 @@ class RunningJob(Message):
 
     @property
     def stop_reason(self) -> StopReason | None:
-        """Why the handler must stop. Below cluster level 9, a cancellation counts as `lock_lost`."""
+        """Why the handler must stop."""
         return None if (stopped := self._attempt.stopped) is None else stopped.reason
 
     @property
-    def is_last_attempt(self) -> bool | None:
-        """Whether the job is dead if this attempt fails. It is `None` below cluster level 9."""
+    def is_last_attempt(self) -> bool:
+        """Whether the job is dead if this attempt fails."""
         return self._attempt.is_last
 
     def progress(self, value: object) -> Awaitable[None]:
-        """Reports a JSON value, which is stored in order and before the result. Await it in a coroutine, and only call it in a thread.
+        """Reports a value of the types that a result can have. It is stored in order and before the result.
 
-        It waits only while 1 MiB is unsent, and raises `JobStopped` once the handler must stop.
+        Await it in a coroutine, and only call it in a thread. It waits only while 1 MiB is unsent, and raises `JobStopped` once the handler must stop.
         """
-        self._attempt.add(to_json(value))
+        self._attempt.add(output_json(value))
         # The second limit bounds a coroutine that does not await.
         while self._attempt.must_wait(4 * _BUFFER_BYTES if _is_on_loop() else _BUFFER_BYTES):
             time.sleep(_FULL_POLL_INTERVAL)

@@ -12,7 +12,7 @@ class Spread:
     """The partitions of one topic. No I/O: the time comes in as a value."""
 
     def __init__(self) -> None:
-        # It stays 0 with a node of version 0.7.0, and with a mock.
+        # It stays 0 with a mock, and behind a proxy that drops headers.
         self.partitions = 0
         # Many short programs must not all start at the same partition.
         self._next = random.SystemRandom().getrandbits(30)

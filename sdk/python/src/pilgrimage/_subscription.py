@@ -16,8 +16,11 @@ _SEND_TIMEOUT = 45.0
 class AsyncSubscription(AsyncMessages):
     """A push subscription, which sends the records of its topics to an HTTP endpoint."""
 
-    async def configure(self, **settings: Unpack[_wire.SubscriptionPatch]) -> _wire.Subscription:
-        """Creates the subscription, or changes the given settings. Only the response that creates it has its `secret`."""
+    async def configure(self, *, force: bool = False, **settings: Unpack[_wire.SubscriptionPatch]) -> _wire.Subscription:
+        """Creates the subscription, or changes the given settings. Only the response that creates it has its `secret`.
+
+        `filter` and `topics` replace the old ones. Dropping a condition, or a topic with undelivered records, needs `force`.
+        """
         body: dict[str, Any] = dict(settings)
         for name in ("timeout", "backoff", "max_backoff", "give_up_after", "pause_after"):
             # The settings may be a description with changes, which has these durations in milliseconds.
@@ -30,7 +33,7 @@ class AsyncSubscription(AsyncMessages):
                 body[name] = duration_text(body[name])
         if "start" in settings:
             body["start"] = start_text(settings["start"])
-        subscription: _wire.Subscription = await self._transport.json("PUT", self._route, body)
+        subscription: _wire.Subscription = await self._transport.json("PUT", self._route, body, query={"force": force})
         return subscription
 
     async def describe(self) -> _wire.Subscription:

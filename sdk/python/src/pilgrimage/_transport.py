@@ -5,8 +5,8 @@ import random
 import ssl
 import time
 import uuid
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import nullcontext
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -129,6 +129,13 @@ class Transport:
         if self.closed:
             raise RuntimeError("the client is closed")
 
+    @contextmanager
+    def writing(self) -> Iterator[None]:
+        """Admits a write, for which `close` then waits."""
+        with self.lifetime.writing(self._http.caller()):
+            self.check_open()
+            yield
+
     def may_share(self) -> bool:
         """Ask for each call, because a test can install a mock at any time."""
         return not is_intercepted() if self._cluster.share is None else self._cluster.share
@@ -181,6 +188,7 @@ class Transport:
         movable: bool = False,
         has_records: bool = False,
         trace: Mapping[str, str] | None = None,
+        extra_headers: Mapping[str, str] | None = None,
         idempotent: bool = True,
         timeout: float | None = None,
         retry_for: float | None = None,
@@ -196,7 +204,7 @@ class Transport:
 
         A `movable` write that a node has refused gets a new idempotency key, and with it another partition.
         A body that `has_records` may be compressed. A `query` that is a function is called for each attempt.
-        `gives_up` sees each failure, and can end the retries. An `admitted` call began before any `close`, and still gets one attempt.
+        `gives_up` sees each failure, and can end the retries. An `admitted` call is inside `writing`. It gets one attempt in any case, and more while `close` waits.
         An `uncertain` request may have had its effect already. `send` makes an attempt in another way. `observe` sees each response.
         The first attempt of a `shared` write ends soon after one partition has stored its records.
         """
@@ -206,17 +214,18 @@ class Transport:
         headers["accept-encoding"] = "gzip" if self._cluster.compress else "identity"
         if has_records and self._cluster.compress and content and (smaller := compressed(content)):
             content, headers["content-encoding"] = smaller, "gzip"
-        headers.update(trace or {})
+        headers.update({**(trace or {}), **(extra_headers or {})})
         if idempotency_key is not None:
             headers["idempotency-key"] = idempotency_key
         if shared and not uncertain:
             headers["pilgrimage-partial-wait"] = _PARTIAL_WAIT
         attempts = Attempts(self._cluster, writes=method != "GET", idempotent=idempotent, timeout=timeout, retry_for=retry_for, endless=until is not None)
         attempts.uncertain = uncertain
+        is_ended = self.lifetime.ends_writes if admitted else self.lifetime.is_over
         while True:
             halt_if_inherited()
-            if not admitted:
-                self.check_open()
+            if not admitted and is_ended():
+                raise RuntimeError("the client is closed")
             admitted = False
             url, began, retry_after = self._cluster.urls[attempts.node], time.monotonic(), ""
             try:
@@ -244,7 +253,7 @@ class Transport:
                 headers["idempotency-key"] = uuid.uuid4().hex
             log.log(logging.WARNING if until else logging.INFO, "%s; retrying in %.2f s", error, pause)
             resume = time.monotonic() + pause
-            while (left := resume - time.monotonic()) > 0 and not self.closed:
+            while (left := resume - time.monotonic()) > 0 and not is_ended():
                 if until is not None and until():
                     raise error
                 await self._http.sleep(min(left, STOP_CHECK_INTERVAL))

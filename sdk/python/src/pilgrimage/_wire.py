@@ -52,10 +52,11 @@ class Acknowledged(TypedDict):
 class JobCompletion(TypedDict):
     """The result with which an acknowledgement finishes a job."""
 
+    error: NotRequired[str | None]
     has_progress: NotRequired[bool]
     id: str
     token: str
-    value: Any
+    value: NotRequired[Any]
 
 
 class Reject(TypedDict):
@@ -255,6 +256,7 @@ class Job(TypedDict):
     last_error: NotRequired[str | None]
     progress: NotRequired[Any]
     result: NotRequired[Any]
+    result_error: NotRequired[str | None]
     result_expired: NotRequired[bool]
     retried_as: NotRequired[str | None]
     stack: NotRequired[str | None]
@@ -414,6 +416,7 @@ class Queue(QueueSettings):
     oldest_lock_ms: NotRequired[int | None]
     partitions: list[QueuePartition]
     paused: NotRequired[bool]
+    provisional: NotRequired[bool]
     queue: str
     rate: NotRequired[str]
     urgent: NotRequired[list[str]]
@@ -437,6 +440,7 @@ class Redriven(TypedDict):
 
     more: NotRequired[bool]
     redriven: int
+    until: NotRequired[str | None]
 
 
 class ScheduleProblem(TypedDict):
@@ -540,8 +544,8 @@ class SubscriptionFilter(TypedDict, total=False):
     any_json: list[str]
     header: list[str]
     json: list[str]
-    key: str | None
-    text: str | None
+    key: str
+    text: str
 
 
 SubscriptionState = Literal["active", "probing", "paused"]

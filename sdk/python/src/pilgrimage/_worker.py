@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any
 
 from . import _wire
-from ._errors import InvalidError, PilgrimageError
+from ._errors import PilgrimageError
 from ._forks import halt_if_inherited
 from ._handlers import LAST_TIMEOUT, POLL_WAIT, Runner
 from ._locks import (
@@ -25,7 +25,6 @@ from ._locks import (
     acknowledgement,
     renewal,
     results_in,
-    snooze,
     with_field,
 )
 from ._outcomes import Outcome, Retry, Snooze, is_failure, outcome_of
@@ -40,8 +39,8 @@ from ._transport import STOP_CHECK_INTERVAL, log
 _MAX_CONCURRENCY = 10_000
 # An acquire carries verdicts only if their locks leave time to send them to another node when it hangs.
 _MIN_CARRIED_LOCK = 10.0
-# How long verdicts, or the results of jobs, are sent separately after a failure. Older nodes refuse to carry them.
-_CARRY_BACKOFF = 60.0
+# How long verdicts are sent separately after an acquire with some has failed.
+_CARRY_BACKOFF = 2.0
 # For the last acquire of an abandoned worker, and for giving its messages back.
 _ABANDON_TIMEOUT = POLL_WAIT + LAST_TIMEOUT
 _NOTHING: _wire.Acquired = {"messages": []}
@@ -71,7 +70,7 @@ class Worker:
         self._is_separate = False
         # Nothing is acquired while the worker waits for a sign that handlers can start.
         self._pauses = 0
-        self._carries_from = self._completes_from = self._shortest_lock = 0.0
+        self._carries_from = self._shortest_lock = 0.0
         self._is_acquiring, self._was_full, self._drained = True, False, False
         self._failure: BaseException | None = None
         self._deadline = math.inf
@@ -164,7 +163,8 @@ class Worker:
             # Messages from a backlog count as begun, so that a shutdown adds no attempt to them. A wrong clock only changes which are given back.
             is_backlog = follows_full and any(message["timestamp"] <= began_ms for message in found)
             if found and self._is_too_late(has_waited=wait > 0 and not is_backlog):
-                found = self._give_back(found)
+                self._put_back([message["token"] for message in found])
+                found = []
             for message in found:
                 self._start(message, acquired, began)
                 started += 1
@@ -227,9 +227,8 @@ class Worker:
             acquired = self._post_acquire(request, verdicts, min(self._transport.timeout, self._shortest_lock / 3), retry_for=0)
         except PilgrimageError as error:
             log.info("acknowledging separately for a while: %s", error)
-            if not (isinstance(error, InvalidError) and results_in(verdicts)):
-                self._carries_from = time.monotonic() + _CARRY_BACKOFF
-            others = self._without_results(verdicts, error)
+            self._carries_from = time.monotonic() + _CARRY_BACKOFF
+            others = self._without_results(verdicts)
             with self._mutex:
                 self._locks.restore(others)
             self._to_acknowledge.set()
@@ -237,11 +236,9 @@ class Worker:
         self._confirmed(verdicts, acquired)
         return acquired
 
-    def _without_results(self, verdicts: Verdicts, error: PilgrimageError) -> Verdicts:
-        """After a failed request, each result goes to its job's own route, which all nodes have."""
+    def _without_results(self, verdicts: Verdicts) -> Verdicts:
+        """After a failed request, each result goes to its job's own route, which retries or says why."""
         if results := results_in(verdicts):
-            if isinstance(error, InvalidError):
-                self._completes_from = time.monotonic() + _CARRY_BACKOFF
             self._results_ended([], list(results))
         return {token: verdict for token, verdict in verdicts.items() if token not in results}
 
@@ -275,31 +272,12 @@ class Worker:
         self._to_acknowledge.set()
         return [message for message in messages if message["token"] in durations]
 
-    def _give_back(self, messages: list[_wire.Message]) -> list[_wire.Message]:
-        """Puts back messages that arrived during the shutdown. Returns those at their last delivery, which an older node would make dead letters."""
-        try:
-            queue: _wire.Queue = finish(self._transport.json("GET", self._route, timeout=LAST_TIMEOUT, retry_for=0))
-        except PilgrimageError:
-            return messages
-        self._put_back([message["token"] for message in messages if message["attempt"] < queue["max_deliveries"]])
-        return [message for message in messages if message["attempt"] >= queue["max_deliveries"]]
-
     def _put_back(self, tokens: list[str]) -> None:
-        """Snoozes messages whose handlers never began, which uses up no delivery. Older nodes refuse that, and get a release."""
+        """Snoozes messages whose handlers never began, which uses up no delivery."""
         with self._mutex:
             for token in tokens:
-                self._locks.forget(token)
-        for first in range(0, len(tokens), MAX_ACKNOWLEDGEMENTS):
-            batch = tokens[first : first + MAX_ACKNOWLEDGEMENTS]
-            self._standby.drop(batch)
-            request: _wire.AcknowledgeRequest = {"snooze": [snooze(token, Snooze()) for token in batch]}
-            try:
-                finish(self._transport.json("POST", f"{self._route}/acknowledge", request, timeout=LAST_TIMEOUT, retry_for=LAST_TIMEOUT))
-            except PilgrimageError as error:
-                with self._mutex:
-                    for token in batch:
-                        self._locks.handled(token, Snooze() if error.retryable else Retry(0))
-                self._has_verdicts()
+                self._locks.handled(token, Snooze())
+        self._has_verdicts()
 
     def _has_verdicts(self) -> None:
         self._to_acquire.set()
@@ -347,7 +325,7 @@ class Worker:
             )
         except PilgrimageError as error:
             if has_results:
-                others = self._without_results(verdicts, error)
+                others = self._without_results(verdicts)
                 return self._acknowledge(others, renewals, timeout) if others or renewals else []
             log.warning("messages may be delivered again, because they could not be acknowledged: %s", error)
             if not error.retryable or self._runner.stopping():

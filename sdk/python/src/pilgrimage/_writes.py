@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Hashable
 from typing import Any
 
 from ._errors import PilgrimageError
-from ._gathering import ALONE, Batch, Call, Lane
+from ._gathering import ALONE, Batch, Lane, Write
 from ._records import Draft, Position, decode_position
 from ._scopes import Scope
 from ._sender import append_counting
@@ -65,10 +65,14 @@ async def write(transport: Transport, scope: Scope, name: Hashable | None, send:
     Jobs have no `spread`, because a queue delivers those of one partition side by side.
     """
     # In the request's headers, the trace context may differ when the call is repeated under the same key.
-    call = Call(draft, current_trace(), scope.signal())
+    call = Write(draft, current_trace(), scope.signal())
     if key is not None and not (key and key.isascii() and key.isprintable() and key == key.strip()):
         raise ValueError("an idempotency key must be printable ASCII, without white space around it")
-    transport.check_open()
+    with transport.writing():
+        return await _send(transport, scope, name, send, call, key, spread)
+
+
+async def _send(transport: Transport, scope: Scope, name: Hashable | None, send: Append, call: Write, key: str | None, spread: Spread | None) -> Any:
     if key is not None or name is None or not transport.may_share():
         return await _send_alone(send, call, key)
     if spread is not None and not spread.partitions:
@@ -91,12 +95,12 @@ async def write(transport: Transport, scope: Scope, name: Hashable | None, send:
     return call.result
 
 
-async def _send_alone(send: Append, call: Call, key: str | None, **options: Any) -> Any:
+async def _send_alone(send: Append, call: Write, key: str | None, **options: Any) -> Any:
     [result] = await send([call.draft.encoded(None)], key=key or uuid.uuid4().hex, trace=call.trace, admitted=True, **options)
     return result
 
 
-async def _take_part(transport: Transport, scope: Scope, lane: Lane, batch: Batch, call: Call, send: Append) -> None:
+async def _take_part(transport: Transport, scope: Scope, lane: Lane, batch: Batch, call: Write, send: Append) -> None:
     own = batch
     try:
         if batch.leader is call:

@@ -150,6 +150,29 @@ async fn configs_change_together_or_not_at_all() {
 }
 
 #[tokio::test]
+async fn no_partitions_are_added_under_an_ordered_backlog() {
+    let server = Server::start().await;
+    server.http.topic("t", &["a"]).await;
+    let ordered = json!({"key_ordered": true});
+    server.http.put("/v1/queues/t", ordered).await.success();
+    let mut kafka = server.connect().await;
+    for validate_only in [true, false] {
+        let request = CreatePartitionsRequest {
+            validate_only,
+            ..grow(2)
+        };
+        let result = kafka.call(&request).await.results.remove(0);
+        assert_eq!(result.error_code, ErrorCode::INVALID_PARTITIONS);
+        assert!(
+            result
+                .error_message
+                .unwrap()
+                .contains("topic alter --force")
+        );
+    }
+}
+
+#[tokio::test]
 async fn records_are_deleted_and_partitions_are_added_and_measured() {
     let server = Server::start().await;
     server.http.topic("t", &["a", "b", "c"]).await;

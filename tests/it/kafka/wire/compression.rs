@@ -178,7 +178,10 @@ async fn every_reader_gets_the_same_records_also_with_encryption_a_schema_and_co
             kafka
                 .call(&edit(topic, &[("cleanup.policy", 0, Some("compact"))]))
                 .await;
-            let compact = http.request(Method::POST, &format!("/v1/topics/{topic}/compact"));
+            let compact = http.request(
+                Method::POST,
+                &format!("/v1/topics/{topic}/compact?force=true"),
+            );
             compact.send().await.unwrap().error_for_status().unwrap();
         }
         let compacted = kafka.fetch("squeezed", 0).await;

@@ -6,7 +6,7 @@ use pilgrimage_kafka_wire::messages::*;
 
 use super::Server;
 use crate::support::kafka::{Connection, fetch, fetched};
-use crate::support::wait_for;
+use crate::support::{snapshot, wait_for};
 
 async fn current(kafka: &mut Connection) -> i32 {
     kafka.metadata("t", false).await.topics[0].partitions[0].leader_epoch
@@ -54,7 +54,8 @@ async fn a_position_survives_a_restart_but_neither_a_restore_nor_a_new_topic() {
     server.http.publish("t", "lost").await.success();
     let mut kafka = server.connect().await;
     let second = current(&mut kafka).await;
-    assert_eq!(valid_until(&mut kafka, first).await, 3);
+    assert_eq!(valid_until(&mut kafka, first).await, 2);
+    assert_eq!(valid_until(&mut kafka, second).await, 3);
     assert_eq!(valid_until(&mut kafka, second + 1).await, -1);
     drop(server);
 
@@ -78,6 +79,33 @@ async fn a_position_survives_a_restart_but_neither_a_restore_nor_a_new_topic() {
     server.http.delete("/v1/topics/t").await.success();
     server.http.topic("t", &["new"]).await;
     assert_eq!(valid_until(&mut kafka, third).await, 0);
+}
+
+#[tokio::test]
+async fn the_epoch_of_a_run_that_a_snapshot_lacks_ends_with_the_snapshot() {
+    let mut server = Server::start().await;
+    server.http.topic("t", &["a", "b"]).await;
+    assert!(server.node.terminate().success());
+    let storage = server.node.storage().to_owned();
+    snapshot::take(&storage);
+    let mut server = Server::start_in(server.dir, &[]).await;
+    server.http.publish("t", "lost").await.success();
+    let lost = current(&mut server.connect().await).await;
+    server.node.kill();
+    snapshot::put_back(&storage).await;
+
+    let server = Server::start_in(server.dir, &[]).await;
+    for value in ["c", "d"] {
+        server.http.publish("t", value).await.success();
+    }
+    let mut kafka = server.connect().await;
+    let epoch = current(&mut kafka).await;
+    assert!(lost < epoch, "{lost} {epoch}");
+    assert_eq!(valid_until(&mut kafka, lost).await, 2);
+    // What follows a trim has a later epoch than the partition's first.
+    let trim = "/v1/topics/t/partitions/0/records?before=3";
+    server.http.delete(trim).await.success();
+    assert_eq!(kafka.offset("t", -2).await.leader_epoch, epoch);
 }
 
 #[tokio::test]

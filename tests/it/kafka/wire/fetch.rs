@@ -146,7 +146,8 @@ async fn a_queue_gets_kafka_records_and_its_redriven_copies_are_skipped() {
         .success();
     http.post("/v1/queues/q/redrive", json!({})).await.success();
 
-    assert_eq!(http.read("t").await.values().len(), 10);
+    let all = http.get("/v1/topics/t/records?redriven=true").await;
+    assert_eq!(all.values().len(), 10);
 
     let fetched = kafka.fetch("t", 0).await;
     assert_eq!((fetched.high_watermark, values(&fetched).len()), (5, 5));

@@ -1,5 +1,6 @@
 //! The health of consumers beside Kafka's groups and transactions.
 
+use reqwest::Method;
 use serde_json::json;
 
 use super::Server;
@@ -19,8 +20,7 @@ async fn consumers_are_stuck_while_a_transaction_holds_back_the_records_of_other
             .await
             .success();
     }
-    let settings =
-        json!({"topics": ["t"], "url": format!("{}/s", receiver.url), "filter": {"key": "k"}});
+    let settings = json!({"topics": ["t"], "start": "earliest", "url": format!("{}/s", receiver.url), "filter": {"key": "k"}});
     http.put("/v1/subscriptions/s", settings).await.success();
     server.commit("g", 0, -1).await;
     let mut producer = Transactional::start(http, "a").await;
@@ -80,13 +80,19 @@ async fn a_kafka_group_without_a_commit_is_unknown_behind_older_records_and_stuc
 async fn health_names_the_record_whose_delay_a_queue_has_ignored() {
     let server = Server::start().await;
     let http = &server.http;
-    http.topic("t", &[]).await;
+    // Only a mirror stores such a header.
+    let origin = json!({"origin": {"cluster_id": "kafka"}, "settings": {"partitions": 1}});
+    let id = http.put("/v1/topics/t/mirror", origin).await.field("id");
     let mistyped = Message {
         headers: vec![("deliver-after".to_owned(), Some(b"tomorow".to_vec()))],
         ..text("v")
     };
-    let mut kafka = server.connect().await;
-    kafka.produce("t", batch(None, &[mistyped])).await;
+    let append = format!("/v1/topics/t/partitions/0/mirror?id={id}&from=0&to=1");
+    let batches = [("content-type", "application/vnd.kafka.batches")];
+    let appended = http.send(Method::POST, &append, &batches, batch(None, &[mistyped]));
+    appended.await.success();
+    let moved = http.post("/v1/topics/t/mirror/move", json!({}));
+    moved.await.success();
     // Without a queue, the header may mean something else.
     assert_eq!(http.get("/v1/cluster").await.json()["findings"], json!([]));
 

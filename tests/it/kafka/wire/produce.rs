@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use pilgrimage::record::{self, BatchBuilder, Codec, Record};
-use pilgrimage::storage::{FileCache, LogOptions, PartitionLog, StdDisk};
 use pilgrimage::types::{Compression, LeaderEpoch, Partition, Timestamp, TopicId};
 use pilgrimage_kafka_wire::{ErrorCode, Producer};
+use pilgrimage_storage::{FileCache, LogOptions, PartitionLog, StdDisk};
 use serde_json::json;
 
 use super::Server;

@@ -18,7 +18,7 @@ async fn any_headers_are_stored_and_http_clients_still_read_the_record() {
     let odd = [
         ("", 1),
         ("a\nb", 1),
-        ("deliver-at", 3),
+        ("deliver", 3),
         ("content-type", 500_000),
     ];
     let odd = odd.map(|(name, len)| (name.to_owned(), Some(vec![b'x'; len])));
@@ -46,10 +46,7 @@ async fn any_headers_are_stored_and_http_clients_still_read_the_record() {
     );
     let raw = server.http.get("/v1/topics/t/keys?key=k").await.success();
     assert_eq!(
-        (
-            raw.body.as_str(),
-            raw.header("pilgrimage-header-deliver-at")
-        ),
+        (raw.body.as_str(), raw.header("pilgrimage-header-deliver")),
         ("v", "xxx")
     );
     let acquired = server
@@ -107,8 +104,12 @@ async fn a_delay_that_queues_would_not_honour_is_refused() {
         ("deliver-after", "1M", ErrorCode::INVALID_RECORD),
         ("deliver-after", "30d", ErrorCode::INVALID_RECORD),
         ("deliver-at", "1798300000", ErrorCode::INVALID_RECORD),
+        ("deliver-after", "90", ErrorCode::INVALID_RECORD),
+        ("deliver-after", "PT1H", ErrorCode::INVALID_RECORD),
+        ("deliver-after", "1:00:00", ErrorCode::INVALID_RECORD),
+        ("deliver-at", "lunch", ErrorCode::INVALID_RECORD),
         ("deliver-after", "1m", ErrorCode::NONE),
-        ("deliver-after", "lunch", ErrorCode::NONE),
+        ("deliver-after", "90000", ErrorCode::NONE),
     ] {
         let sent = Message {
             headers: vec![(name.to_owned(), Some(value.as_bytes().to_vec()))],
@@ -117,17 +118,8 @@ async fn a_delay_that_queues_would_not_honour_is_refused() {
         let produced = kafka.produce("t", batch(None, &[sent])).await;
         assert_eq!(produced.error_code, code, "{name}: {value}");
     }
-    server
-        .logs(
-            "Kafka client test sends topic t a deliver-after or deliver-at header that is no time",
-        )
-        .await;
-    assert_eq!(
-        server
-            .metric("pilgrimage_kafka_unreadable_delays_total")
-            .await,
-        1
-    );
+    let refused = server.metric("pilgrimage_kafka_unreadable_delays_total");
+    assert_eq!(refused.await, 3);
 }
 
 #[tokio::test]

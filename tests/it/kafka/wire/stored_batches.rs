@@ -3,8 +3,8 @@
 use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
-use pilgrimage::storage::{StdDisk, inspect};
 use pilgrimage_kafka_wire::{Batch, Batches, ErrorCode, TimestampType};
+use pilgrimage_storage::{StdDisk, inspect};
 use serde_json::json;
 
 use super::Server;

@@ -85,7 +85,7 @@ impl Bystander {
         );
 
         let endpoint = Receiver::start(|_| status(200));
-        let settings = json!({"topics": ["events"], "url": format!("{}/events", endpoint.url)});
+        let settings = json!({"topics": ["events"], "start": "earliest", "url": format!("{}/events", endpoint.url)});
         user.http
             .put("/v1/subscriptions/events", settings)
             .await

@@ -12,8 +12,7 @@ use crate::support::receiver::{Receiver, status, status_with};
 use crate::support::wait_until;
 
 async fn subscribe(site: &Site, name: &str, url: &str, concurrency: u32) {
-    let settings =
-        json!({"topics": ["flood"], "url": url, "concurrency": concurrency, "timeout": "10m"});
+    let settings = json!({"topics": ["flood"], "start": "earliest", "url": url, "concurrency": concurrency, "timeout": "10m"});
     let path = format!("/v1/subscriptions/{name}");
     site.filler.http.put(&path, settings).await.success();
 }

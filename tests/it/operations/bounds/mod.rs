@@ -77,6 +77,7 @@ const ROWS: &[Row] = rows! {
     key_indexes = 16 * KIB, reading::key_lookups, Shortage;
     fetch_sessions = 8 * KIB, reading::fetch_sessions, Shortage;
     converted_batches = 32 * KIB, reading::recompressed_fetches, UsedPercent(75);
+    read_cache = 256 * KIB, reading::parts_of_batches, UsedPercent(75);
     split_batches = 2 * KIB, reading::scattered_jobs, Shortage;
     // The other half is for the markers of transactions.
     sealed_indexes by caches = 4 * KIB, reading::many_segments, UsedPercent(45);

@@ -104,6 +104,19 @@ pub(super) async fn fetch_sessions(site: &Site) {
     pending().await
 }
 
+pub(super) async fn parts_of_batches(site: &Site) {
+    for _ in 0..30 {
+        site.filler.write("flood", 50, record_of(200)).await;
+    }
+    keep_sending(1, async || {
+        for from in (0..30).map(|batch| 50 * batch) {
+            let page = format!("/v1/topics/flood/partitions/0/records?from={from}&limit=1");
+            site.filler.http.get(&page).await.success();
+        }
+    })
+    .await;
+}
+
 /// Java consumers get no zstd.
 pub(super) async fn recompressed_fetches(site: &Site) {
     let mut kafka = site.filler.kafka().await;

@@ -5,13 +5,15 @@ use std::path::Path;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::support::Node;
+use super::unfinalized::Unfinalized;
 use crate::support::api::Api;
 use crate::support::caller::{Caller, Reply};
+use crate::support::jobs::{JOBS, RESULTS, all_stored, complete, record, stored, take};
 use crate::support::released::{
     assert_fields, assert_logs_valid, assert_partitions, assert_topics, extract, is_younger, list,
     sorted, text,
 };
+use crate::support::{Node, eventually, require};
 
 const QUEUE: &str = "/v1/queues/exports";
 const UNFINISHED: [&str; 3] = ["ordinary", "snoozed", "urgent"];
@@ -22,7 +24,36 @@ const SIGNATURE: &str = "sha256=1e400820c9f289aa496ba51fa9447fc1a225739c10d338b3
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_jobs_queue_limits_and_event_ids_of_05eac2e_continue() {
-    let (dir, mut expected) = extract("jobs-05eac2e", "jobs");
+    continues("jobs-05eac2e").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_jobs_queue_limits_and_event_ids_of_738ea33_continue() {
+    continues("jobs-738ea33").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_jobs_that_738ea33_ran_at_level_8_continue_after_the_upgrade() {
+    let cluster = Unfinalized::start("unfinalized-738ea33").await;
+    cluster.finalize();
+    let api = Api::of(&cluster.nodes[0]);
+    for job in list(&cluster.expected["jobs"]) {
+        assert_fields(&api.get(&format!("{JOBS}/{}", text(&job["id"]))).await, job);
+    }
+    let waiting = take(&api, 1).await;
+    assert_eq!(complete(&api.caller, &waiting).await, all_stored(1));
+    let earlier = list(&cluster.expected["records"][RESULTS][0]).iter();
+    let mut results = Vec::from_iter(earlier.map(|it| json!([it["key"], it["value"]])));
+    results.push(record(&waiting[0]));
+    eventually("each result once", async || {
+        let found = stored(&api, 0).await;
+        require(found == results, json!(found))
+    })
+    .await;
+}
+
+async fn continues(archive: &str) {
+    let (dir, mut expected) = extract(archive, "jobs");
 
     let (mut node, api) = start(dir.path(), &expected).await;
     assert_partitions(&api, &expected).await;

@@ -1,12 +1,13 @@
-//! Data that releases e63c93d, 6db1ad5, a253101, 0a894cf, 780262f, a651178, 173f570 and 05eac2e stored opens whole and takes new writes.
+//! The data of every release opens whole and takes new writes.
 //!
 //! `tests/fixtures/README.md` describes what the archives hold.
 
 mod customers;
 mod jobs;
-mod kafka;
 mod level;
+mod moved;
 mod protocols;
+mod raise;
 mod reminders;
 mod retention;
 mod secured;
@@ -103,8 +104,25 @@ async fn a_cluster_opens_what_173f570_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
+async fn a_single_node_opens_what_05eac2e_stored() {
+    single_node_opens("store-05eac2e").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_cluster_opens_what_05eac2e_stored() {
     cluster_opens("store-05eac2e").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_opens_what_738ea33_stored() {
+    cluster_opens("store-738ea33").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_opens_what_738ea33_stored_at_level_8() {
+    cluster_opens("unfinalized-738ea33").await;
 }
 
 async fn cluster_opens(archive: &str) {

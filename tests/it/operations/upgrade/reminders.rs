@@ -26,8 +26,14 @@ async fn the_parked_reminders_of_173f570_can_be_replaced_and_cancelled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn the_parked_reminders_of_05eac2e_can_be_replaced_and_cancelled() {
     replaces_and_cancels("reminders-05eac2e").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_parked_reminders_of_738ea33_can_be_replaced_and_cancelled() {
+    replaces_and_cancels("reminders-738ea33").await;
 }
 
 async fn replaces_and_cancels(archive: &str) {

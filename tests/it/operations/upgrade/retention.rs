@@ -7,25 +7,12 @@ use serde_json::json;
 
 use super::unfinalized::Unfinalized;
 use crate::support::api::{Api, list};
-use crate::support::caller::Caller;
 use crate::support::eventually;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_limit_of_size_spares_the_newest_segment_until_its_topic_is_changed() {
-    let cluster = Unfinalized::start("store-05eac2e").await;
-    let (api, caller) = (
-        Api::of(&cluster.nodes[0]),
-        Caller::anonymous(&cluster.nodes[0]),
-    );
-    for topic in ["spared", "changed"] {
-        let settings = json!({"partitions": 3, "retention_bytes": "128KiB"});
-        caller.create(topic, settings).await;
-        for partition in (0..30).map(|it| it % 3) {
-            let path = format!("/v1/topics/{topic}/publish?partition={partition}");
-            caller.post(&path, json!("x".repeat(50_000))).await.ok();
-        }
-    }
-    cluster.finalize();
+    let cluster = Unfinalized::start("unfinalized-738ea33").await;
+    let api = Api::of(&cluster.nodes[0]);
     let lower = json!({"retention_bytes": "100KiB"});
     api.call(Method::PATCH, "/v1/topics/changed", lower).await;
 

@@ -51,8 +51,14 @@ async fn a_secured_node_opens_what_173f570_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_secured_node_opens_what_05eac2e_stored() {
     secured_node_opens("secured-05eac2e").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secured_node_opens_what_738ea33_stored() {
+    secured_node_opens("secured-738ea33").await;
 }
 
 async fn secured_node_opens(archive: &str) {
@@ -185,7 +191,8 @@ async fn compact_table(api: &Api, table: &mut Vec<Value>) {
 async fn extend_catalog(admin: &Caller, api: &Api, expected: &mut Value) -> Caller {
     let schema = json!({"schema": r#""string""#});
     let registered = admin.post("/subjects/new-value/versions", schema).await;
-    assert_eq!(registered.success().json()["id"], 4);
+    // A start after a long downtime skips ids.
+    assert!(Some(3) < registered.success().json()["id"].as_u64());
     let user = admin.user("auditor", &[]).await;
     admin.acl("auditor allow read topic small0").await;
 

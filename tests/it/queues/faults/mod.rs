@@ -99,12 +99,18 @@ impl Consumer {
                 if n.is_multiple_of(10) {
                     self.seen.push(Seen::Rejected(value));
                     let reason = "a round number".into();
-                    request.reject.push(Reject { token, reason });
+                    request.reject.push(Reject {
+                        reason,
+                        ..token.into()
+                    });
                 } else if n % 10 == 5 {
                     let attempt = message.attempt;
                     self.seen.push(Seen::Released { value, attempt });
                     let delay = Some("0ms".into());
-                    request.release.push(Release { token, delay });
+                    request.release.push(Release {
+                        delay,
+                        ..token.into()
+                    });
                 } else if n.is_multiple_of(7) && message.attempt == 1 {
                     late.push((to + 2 * LOCK, token, value));
                 } else {
@@ -119,7 +125,7 @@ impl Consumer {
                 !is_due
             });
             request.accept = accepts.keys().cloned().collect();
-            if request == AcknowledgeRequest::default() {
+            if request.is_empty() {
                 continue;
             }
             // Until it is known: an answer that is lost leaves open what was done.

@@ -26,7 +26,7 @@ async fn set(api: &Caller, keys: &[impl AsRef<str>], value: Option<&str>) {
 }
 
 async fn compact(api: &Caller) {
-    api.post("/v1/topics/orders/compact", json!({}))
+    api.post("/v1/topics/orders/compact?force=true", json!({}))
         .await
         .success();
 }
@@ -164,7 +164,7 @@ async fn at_every_node_concurrent_writes_survive_and_block_no_other_key() {
         set(&api, &raced, Some("old")).await;
         drain(&api, "mails", "reject").await;
         let mut copies = api
-            .events("/v1/topics/orders/records?from=latest&follow=true")
+            .events("/v1/topics/orders/records?from=latest&follow=true&redriven=true")
             .await;
         let overwrite = async {
             copies.receive("old").await;

@@ -1,8 +1,11 @@
 //! Dead letters are listed at once, and a redrive reaches only their own queue or subscription.
 
+mod bulk;
 mod compaction;
 mod keys;
+mod old_jobs;
 mod order;
+mod readers;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -162,7 +165,10 @@ async fn a_clients_record_with_the_header_of_a_redrive_is_delivered() {
     write(&api, "a").await;
     assert_eq!(drain(&api, "mails", "reject").await, ["a"]);
     assert_eq!(redrive(&api, "queues/mails").await, 1);
-    let page = api.get(&format!("/v1/topics/{TOPIC}/records")).await.json();
+    let page = api
+        .get(&format!("/v1/topics/{TOPIC}/records?redriven=true"))
+        .await
+        .json();
     let headers = &page["records"][1]["headers"];
     assert_eq!(headers[0][0], "redriven-for");
 
@@ -230,7 +236,7 @@ async fn on_a_compacted_topic_every_consumer_gets_a_redriven_message_once() {
     assert_eq!(redrive(&api, "queues/mails").await, 1);
     assert_eq!(drain(&api, "billing", "accept").await, [""; 0]);
 
-    let compact = format!("{topic}/compact");
+    let compact = format!("{topic}/compact?force=true");
     api.post(&compact, json!({})).await.success();
     assert_eq!(drain(&api, "mails", "accept").await, ["a"]);
     assert_eq!(drain(&api, "late", "accept").await, ["a"]);

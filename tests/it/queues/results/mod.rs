@@ -1,5 +1,7 @@
 //! The results of jobs on their way from their coordinator's outbox to their topic.
 
+mod errors;
+pub(crate) mod full_disk;
 mod power_cuts;
 mod stalled;
 mod unflushed;
@@ -15,10 +17,10 @@ use crate::support::jobs::{
 use crate::support::{eventually, require};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn jobs_share_requests_at_level_8_and_go_on_while_it_is_raised() {
-    let cluster = Unfinalized::start("store-05eac2e").await;
+async fn jobs_share_requests_at_level_9_and_go_on_while_it_is_raised() {
+    let cluster = Unfinalized::start("store-738ea33").await;
     let [api, caller, worker] = &[0, 1, 2].map(|it| Api::of(&cluster.nodes[it]));
-    assert_eq!(api.get("/v1/cluster/level").await["level"], 8);
+    assert_eq!(api.get("/v1/cluster/level").await["level"], 9);
     api.caller
         .create(RESULTS, json!({"max_record_bytes": 1024}))
         .await;
@@ -56,8 +58,8 @@ async fn jobs_share_requests_at_level_8_and_go_on_while_it_is_raised() {
     assert_eq!(sorted(told), sorted(jobs[..3].iter().map(done).collect()));
 
     cluster.finalize();
-    worker.shows("/v1/cluster/level", "/level", json!(9)).await;
-    // Half of them are retries of results that level 8 has stored.
+    worker.shows("/v1/cluster/level", "/level", json!(10)).await;
+    // Half of them are retries of results that level 9 has stored.
     assert_eq!(complete(&worker.caller, &jobs).await, all_stored(6));
     assert_eq!(
         endings.rest().await,

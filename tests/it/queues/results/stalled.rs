@@ -1,7 +1,7 @@
 //! Results that cannot be copied, because the only replica of their partition is paused or dead.
 
 use pilgrimage::record::partition_for_key;
-use pilgrimage::types::limits;
+use pilgrimage_core::types::limits;
 use serde_json::{Value, json};
 
 use crate::support::api::{Api, list};
@@ -245,6 +245,26 @@ async fn an_unavailable_partition_refuses_only_its_own_results_and_jobs() {
             count
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_result_on_its_own_route_outlasts_an_outage_and_its_worker() {
+    let mut bed = Bed::start("").await;
+    let (job, api) = (bed.stalled[0].clone(), bed.api(0));
+    bed.cluster.kill(&[HOLDER]);
+    let partitions = format!("/v1/topics/{RESULTS}/partitions");
+    api.shows(&partitions, "/partitions/0/leader", Value::Null)
+        .await;
+    let own = json!({"token": job["token"], "value": result(&job)["value"]});
+    let path = format!("{JOBS}/{}/result", id_of(&job));
+    let problem = api.caller.post(&path, own).await.json();
+    assert_eq!(problem["code"], "ack_timeout", "{problem}");
+    // A worker that shuts down does this.
+    api.post(ACKNOWLEDGE, json!({"accept": [job["token"]]}))
+        .await;
+
+    bed.cluster.run(&[HOLDER]).await;
+    bed.holds(0, &[job]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

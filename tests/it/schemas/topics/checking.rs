@@ -148,7 +148,7 @@ async fn a_stream_with_a_dead_letter_topic_goes_on_behind_invalid_lines() {
     let (client, options) = (node.client(), Default::default());
     let sent = client.produce_ndjson_with_dead_letters(&topic, &bad, lines, &options);
     let ack = sent.await.unwrap();
-    assert_eq!((ack.stream.acknowledged, ack.dead_lettered), (1500, 1500));
+    assert_eq!((ack.acknowledged, ack.dead_lettered), (1500, Some(1500)));
 }
 
 #[tokio::test]
@@ -314,8 +314,9 @@ async fn dead_letters_are_never_refused_and_only_genuine_ones_skip_the_check_on_
     redrive().await.refused(&["does not match subject"]);
     api.delete(SCHEMA).await.ok();
     assert_eq!(redrive().await.ok()["redriven"], 1);
+    let all = api.get(&format!("{RECORDS}?redriven=true")).await.ok();
     assert_eq!(
-        json!(each(&api.get(RECORDS).await.ok()["records"], "value")),
+        json!(each(&all["records"], "value")),
         json!([{"old": true}, {"old": true}, {"made_up": true}])
     );
 }

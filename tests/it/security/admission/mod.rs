@@ -94,7 +94,7 @@ impl Flow<'_> {
             ),
             Entrance::Push => (
                 "subscriptions",
-                json!({"topics": [name], "url": format!("{}/{name}", self.receiver.url)}),
+                json!({"topics": [name], "start": "earliest", "url": format!("{}/{name}", self.receiver.url)}),
             ),
         };
         self.user

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use pilgrimage::cluster::ClusterSecret;
+use pilgrimage_cluster::ClusterSecret;
 use serde_json::json;
 
 use crate::support::Node;

@@ -164,3 +164,40 @@ async fn only_a_reader_of_the_dead_letters_sees_why_a_job_has_failed() {
         .await
         .denied("ai.results");
 }
+
+#[tokio::test]
+async fn a_deny_on_a_topic_covers_the_results_of_its_jobs_and_leaves_a_caller_those_of_others() {
+    let server = start().await;
+    let admin = &server.admin;
+    admin.topic("payroll", &[]).await;
+    let settings = json!({"topics": ["ai", "payroll"]});
+    admin.put(QUEUE, settings).await.success();
+    let caller = admin.user("shop", &["consumer"]).await;
+    admin.acl("shop deny read topic payroll").await;
+    let finish = async |topic: &str| {
+        let id = submit(admin, topic, json!({"value": "question"})).await;
+        let result = json!({"token": acquire(admin).await, "value": topic});
+        let path = format!("{QUEUE}/jobs/{id}/result");
+        admin.post(&path, result).await.success();
+        id
+    };
+    let own = finish("ai").await;
+    caller.read("ai.results").await.success();
+    let foreign = finish("payroll").await;
+
+    let why = "a topic that an ACL denies";
+    caller.read("ai.results").await.denied(why);
+    let all = json!({"topic": "ai.results"});
+    caller.post("/v1/tokens", all).await.denied(why);
+    let [own_path, foreign_path] = [&own, &foreign].map(|id| format!("{QUEUE}/jobs/{id}"));
+    assert_eq!(caller.get(&own_path).await.ok()["result"], "ai");
+    caller.get(&foreign_path).await.denied("payroll");
+    let page = page_of(&caller, &own).await;
+    assert_eq!(page.get(&own_path).await.ok()["result"], "ai");
+    let key = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, &own);
+    let page = browser_token(&caller, json!({"topic": "ai.results", "key_base64": key})).await;
+    assert_eq!(page.get(&own_path).await.ok()["result"], "ai");
+    let page = page_of(&caller, &foreign).await;
+    page.get(&foreign_path).await.denied("payroll");
+    page.read("ai.results").await.denied(why);
+}

@@ -49,6 +49,7 @@ async fn the_reminders_of_a_reader_restrict_no_keys() {
     let reader = reader(admin, json!({})).await;
     let mut hook = reminders();
     hook["url"] = format!("{}/healthz", server.node.url()).into();
+    hook["start"] = "earliest".into();
     let consumers = [("queues", reminders()), ("subscriptions", hook)];
     let put = async |name: &str, status| {
         for (kind, body) in &consumers {

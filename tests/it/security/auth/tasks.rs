@@ -96,7 +96,7 @@ async fn a_subscription_pauses_when_its_owner_is_denied_the_dead_letter_topic() 
     let server = Server::start_with(&["--push-allow", "127.0.0.1"]).await;
     let admin = &server.admin;
     let ada = admin.user("ada", &["operator"]).await;
-    let hook = json!({"topics": ["t"], "url": format!("{}/healthz", server.node.url())});
+    let hook = json!({"topics": ["t"], "start": "earliest", "url": format!("{}/healthz", server.node.url())});
     ada.put("/v1/subscriptions/s", hook).await.success();
     admin.acl("ada deny write topic s*").await;
     wait_until("the pause", || async {

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use pilgrimage::record::Header;
-use pilgrimage::storage::{StdDisk, inspect};
+use pilgrimage_storage::{StdDisk, inspect};
 use serde_json::{Value, json};
 
 use crate::support::caller::Caller;

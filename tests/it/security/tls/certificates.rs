@@ -107,7 +107,7 @@ async fn an_expiring_or_expired_certificate_gets_a_warning_and_a_metric() {
         .await;
     let (url, name) = (
         node.url() + "/metrics",
-        pilgrimage::telemetry::TLS_CERTIFICATE_EXPIRY,
+        pilgrimage_core::telemetry::TLS_CERTIFICATE_EXPIRY,
     );
     let line = format!("{name}{{setting=\"tls_cert\"}} {expiry}\n");
     wait_until(&line, || ready(site.curl(&url, "").body.contains(&line))).await;

@@ -10,7 +10,7 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use pilgrimage::cluster::ClusterSecret;
+use pilgrimage_cluster::ClusterSecret;
 
 use crate::support::tls_site::{Process, Site, TLS};
 use crate::support::{BINARY, own_port, wait_until};

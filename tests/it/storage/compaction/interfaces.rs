@@ -3,7 +3,7 @@
 use pilgrimage::Broker;
 use pilgrimage::broker::Options;
 use pilgrimage::record::Record;
-use pilgrimage::types::{CleanupPatch, CleanupPolicy, Code, TopicName, TopicPatch};
+use pilgrimage::types::{CleanupPolicy, Code, TopicName, TopicPatch};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -102,15 +102,16 @@ async fn an_embedded_broker_requires_keys_and_compacts() {
     let options = Options::new("embedded".parse().unwrap(), dir.path());
     let broker = Broker::open(options).await.unwrap();
     let topic: TopicName = "t".parse().unwrap();
-    let mut cleanup = CleanupPatch::from(CleanupPolicy::Compact);
-    cleanup.tombstone_retention_ms = Some(0);
-    let settings = TopicPatch::default();
-    let created = broker.put_topic_with_cleanup(&topic, &settings, &cleanup);
+    let patch = TopicPatch {
+        tombstone_retention_ms: Some(0),
+        ..CleanupPolicy::Compact.into()
+    };
+    let created = broker.put_topic_with(&topic, &patch);
     let (_, description) = created.await.unwrap();
     assert!(broker.cleanup_settings(&description).compacts());
 
     let internal = "__audit".parse().unwrap();
-    let altered = broker.alter_topic_with_cleanup(&internal, &settings, &cleanup);
+    let altered = broker.alter_topic_with(&internal, &patch);
     assert_eq!(altered.await.unwrap_err().code(), Code::InvalidSettings);
 
     let refused = broker.send_message("t", "keyless").await.unwrap_err();

@@ -1,5 +1,7 @@
 //! Looking up the latest value of a key.
 
+use std::time::{Duration, Instant};
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use pilgrimage::record::partition_for_key;
@@ -9,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::support::caller::Caller;
 use crate::support::shell::{self, Shell};
-use crate::support::{Node, http};
+use crate::support::{Node, http, wait_until};
 
 /// The value of a key of the topic `t`; none after a 404.
 async fn value(api: &Caller, key: &str) -> Option<String> {
@@ -99,8 +101,9 @@ async fn any_key_works_over_http_in_the_client_and_on_the_command_line() {
     let record =
         json!([{"key": "k", "value": {"n": 1}, "partition": other, "headers": [["by", "ada"]]}]);
     api.post("/v1/topics/t/records", record).await.ok();
-    assert_eq!(client.latest_value(&topic, "k", None).await.unwrap(), None);
-    shell.run(&["get", "t", "k"]).failed(3, "no value");
+    let home = partition_for_key(b"k", 3).to_string();
+    let missing = shell.run(&["get", "t", "k", "-p", &home]);
+    missing.failed(3, "no value");
     let found = client.latest_value(&topic, "k", Some(Partition(other)));
     let Offset(offset) = found.await.unwrap().unwrap().offset;
     let shown = shell.run(&["get", "t", "k", "-p", &other.to_string(), "-o", "json"]);
@@ -130,6 +133,62 @@ async fn any_key_works_over_http_in_the_client_and_on_the_command_line() {
         responses.push((headers, response.text().await.unwrap()));
     }
     assert_eq!(responses[0], responses[1]);
+}
+
+#[tokio::test]
+async fn the_last_write_of_a_key_wins_whichever_partition_its_producer_chose() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    // In partition 0, and after the growth in 1.
+    api.create("t", json!({"cleanup": "delete"})).await;
+    api.alter("t", json!({"partitions": 4})).await.ok();
+    api.alter("t", json!({"cleanup": "compact"})).await.ok();
+    let mut keys = (0..).map(|n| format!("k{n}"));
+    let key = keys.find(|it| partition_for_key(it.as_bytes(), 4) == 1);
+    let (key, mut timestamp) = (key.unwrap(), 1_700_000_000_000_u64);
+    for (partition, written) in [
+        (2, Some("misplaced")),
+        (1, Some("at home")),
+        (3, Some("misplaced again")),
+        (2, None),
+        (0, Some("at its former home")),
+        (1, None),
+    ] {
+        // Append times are milliseconds, and the order of growth decides for 25 of them.
+        let later = Instant::now() + Duration::from_millis(10);
+        wait_until("some time has passed", || async { later < Instant::now() }).await;
+        timestamp -= 1;
+        let record =
+            json!([{"key": key, "value": written, "partition": partition, "timestamp": timestamp}]);
+        api.post("/v1/topics/t/records", record).await.ok();
+        assert_eq!(value(&api, &key).await.as_deref(), written);
+    }
+}
+
+async fn write_to(api: &Caller, partition: u32, key: &str, value: Option<&str>) {
+    let record = json!([{"key": key, "value": value, "partition": partition}]);
+    api.post("/v1/topics/t/records", record).await.ok();
+}
+
+#[tokio::test]
+async fn the_last_write_of_a_key_still_wins_after_compaction_although_its_timestamp_is_older() {
+    let node = Node::start().await;
+    let api = Caller::anonymous(&node);
+    api.create_compacted("t", json!({"partitions": 2})).await;
+    write_to(&api, 0, "k", Some("old")).await;
+    let later = Instant::now() + Duration::from_millis(10);
+    wait_until("some time has passed", || async { later < Instant::now() }).await;
+    let record =
+        json!([{"key": "k", "value": "new", "partition": 1, "timestamp": 1_700_000_000_000_u64}]);
+    api.post("/v1/topics/t/records", record).await.ok();
+    // The second round rewrites what the first has left.
+    for _ in 0..2 {
+        for partition in [0, 0, 1, 1] {
+            write_to(&api, partition, "replaced", Some("x")).await;
+        }
+        api.compact("t").await;
+        assert_eq!(value(&api, "k").await.unwrap(), "new");
+    }
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ impl Caller {
     /// The first 1,000 records of a partition, as a list of `[offset, key, value]`.
     pub(crate) async fn records(&self, topic: &str, partition: u32) -> Value {
         let path =
-            format!("/v1/topics/{topic}/partitions/{partition}/records?from=earliest&limit=1000");
+            format!("/v1/topics/{topic}/partitions/{partition}/records?redriven=true&limit=1000");
         let page = self.get(&path).await.ok();
         let records = page["records"].as_array().unwrap().iter();
         records

@@ -194,7 +194,7 @@ async fn groups_and_queues_count_records_and_lose_nothing() {
     let member = shell.run(&["consume", "--group=cli", "--topic=t", "--format=raw", "-n3"]);
     assert_eq!(member.text(), "1\n2\n3");
 
-    let put = api.put("/v1/queues/t", json!({}));
+    let put = api.put("/v1/queues/t", json!({"keep_unfinished": false}));
     assert_eq!(put.await.ok()["counts"]["ready"], 3);
     let acquired = api.post("/v1/queues/t/acquire", json!({"max": 5})).await;
     let messages = &acquired.ok()["messages"];
@@ -215,7 +215,6 @@ async fn groups_and_queues_count_records_and_lose_nothing() {
     let finished = api.post("/v1/queues/t/acknowledge", finish).await.ok();
     assert!(finished["lost"][0].is_null(), "{finished}");
     let take = ["consume", "--group=t", "--queue", "--format=raw"];
-    // A node may serve a removed message from its read cache for a moment.
     assert!(shell.run(&take).text().ends_with("new\nnew\nnew\nnew"));
     let counts = wait_for("the rejected message is dead", || async {
         let counts = api.get("/v1/queues/t").await.ok()["counts"].take();
@@ -247,7 +246,8 @@ async fn redrive_skips_the_gaps_of_a_compacted_dead_letter_topic() {
     assert_eq!(offsets(&listed["records"]), [2000]);
     let redriven = api.post("/v1/queues/jobs/redrive", json!({})).await.ok();
     assert_eq!(redriven["redriven"], 1);
-    assert_eq!(api.records("jobs", 0).await[1], json!([1, "k", "job"]));
+    let copy = api.get("/v1/topics/jobs/records?from=1&key=k&redriven=true");
+    assert_eq!(copy.await.values(), ["job"]);
 }
 
 #[tokio::test]
@@ -256,6 +256,9 @@ async fn redrive_never_replaces_a_newer_value_or_a_deletion() {
     let api = Caller::anonymous(&node);
     api.create_compacted("t", json!({"tombstone_retention_ms": 0}))
         .await;
+    // Compaction would otherwise wait for the later records.
+    let careless = json!({"keep_unfinished": false});
+    api.put("/v1/queues/t", careless).await.ok();
     let keys = ["updated", "removed", "deleted", "current"];
     api.write("t", &keys.map(|key| (key, Some("old")))).await;
     let acquired = api
@@ -399,8 +402,8 @@ async fn an_embedded_subscription_does_not_wait_at_a_gap() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::new("one", 1, 1, dir.path()).await.unwrap();
     let topic: TopicName = "t".parse().unwrap();
-    let (patch, cleanup) = (TopicPatch::default(), CleanupPolicy::Compact.into());
-    let created = broker.put_topic_with_cleanup(&topic, &patch, &cleanup);
+    let patch = TopicPatch::from(CleanupPolicy::Compact);
+    let created = broker.put_topic_with(&topic, &patch);
     created.await.unwrap();
     // Each is more than a subscription reads at once.
     for key in ["a", "b", "b", "b"] {

@@ -5,7 +5,8 @@ use std::time::Duration;
 use pilgrimage::api::v1::{Cluster as Seen, PartitionInfo, PartitionList};
 use pilgrimage::client::Client;
 use pilgrimage::record::partition_for_key;
-use pilgrimage::types::{GroupName, TopicName, TopicPatch, limits};
+use pilgrimage::types::{GroupName, TopicName, TopicPatch};
+use pilgrimage_core::types::limits;
 
 use super::{Cluster, NAMES, NODES};
 use crate::support::drill_topic::PARTITIONS;

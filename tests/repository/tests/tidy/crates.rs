@@ -86,8 +86,7 @@ fn short(name: &str) -> &str {
 
 fn violations(page: &str, packages: &[Package]) -> Vec<String> {
     let mut order = documented_order(page);
-    // The command uses only public API, and these tests must run without building the library.
-    order.insert("cli", BTreeSet::from(["pilgrimage"]));
+    // These tests must run without building the library.
     order.extend(["model", "repository"].map(|name| (name, BTreeSet::new())));
     let mut found = Vec::new();
     for package in packages {
@@ -119,14 +118,20 @@ fn dependencies_outside_the_documented_order_are_found() {
         targets: Vec::new(),
         published: true,
     };
-    let packages = [("a", "b"), ("d", "a"), ("d", "c"), ("e", "a"), ("cli", "a")];
+    let packages = [
+        ("a", "b"),
+        ("d", "a"),
+        ("d", "c"),
+        ("e", "a"),
+        ("model", "a"),
+    ];
     assert_eq!(
         violations(page, &packages.map(package)),
         [
             "a may not depend on b",
             "d may not depend on c",
             "e has no row in architecture.md",
-            "cli may not depend on a",
+            "model may not depend on a",
         ]
     );
 }

@@ -30,7 +30,7 @@ const LAYERS: &[(&str, Layers)] = &[
     (
         "crates/node/src/",
         &[
-            &["read_memory"],
+            &["read_memory", "space"],
             &["partition", "shutdown"],
             // `ask!` belongs to `node`, but an exported macro lives at the crate's root.
             &["coordinator", "ask"],
@@ -67,6 +67,8 @@ pub(super) const PURE: &[&str] = &[
     "crates/core/src/producer/",
     "crates/core/src/transaction/",
     "crates/core/src/tier.rs",
+    "crates/api/src/v1/loss_rules.rs",
+    "crates/node/src/space/held.rs",
     "crates/node/src/node/clock/hold.rs",
     "crates/node/src/node/clock/keeper.rs",
     "crates/tier/src/envelope.rs",
@@ -115,7 +117,6 @@ pub(super) const PURE: &[&str] = &[
     "cli/src/commands/definitions/export.rs",
     "cli/src/commands/definitions/file.rs",
     "cli/src/commands/definitions/format.rs",
-    "cli/src/commands/definitions/loss.rs",
     "cli/src/commands/definitions/model.rs",
     "cli/src/commands/definitions/plan.rs",
     "cli/src/commands/definitions/prune.rs",
@@ -182,6 +183,12 @@ pub(super) const IMPURE_BUT: &[(&str, &str, &str)] = &[
 pub(super) const LOCKS: &[(&str, usize)] = &[
     // The open parts of transactions: the writer adds them, whoever asks the coordinators takes them out.
     ("crates/storage/src/parts.rs", 2),
+    // The ends of epochs that readers have found: each looks first, and adds its own.
+    ("crates/storage/src/epochs.rs", 1),
+    // The partitions whose leaders have had space: each request that asks a leader adds its own.
+    ("crates/messaging/src/write/space.rs", 1),
+    // A node's heartbeat in the object store: the shutdown waits for a write, so that none follows the deletion.
+    ("crates/node/src/tier/heartbeat.rs", 1),
     // The open Kafka transactions: the writer changes them while readers and producers look.
     ("crates/storage/src/transactions/mod.rs", 1),
     // The transactions that are being completed: requests and the background task start each only once.
@@ -254,8 +261,8 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     ("crates/messaging/src/queues/refused_workers.rs", 1),
     // The last delay that a queue has ignored: reads note it, and the node's report shows it.
     ("crates/messaging/src/queues/unreadable_delays.rs", 1),
-    // Batches that consumers of queues have just read: each request looks its offset up, or adds what it read.
-    ("crates/messaging/src/queues/read_cache.rs", 1),
+    // Batches that were just read in part: each read looks its offset up, or adds what it read.
+    ("crates/messaging/src/read/cache/mod.rs", 2),
     // The batches that are read sparsely: each read holds it for one lookup, mostly on a blocking thread.
     ("crates/messaging/src/read/sparse/index.rs", 2),
     // The key index of a partition: one search of the disk and one of the store build runs, and add them in turn.
@@ -294,7 +301,7 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
 pub(super) const LOOSE_TASKS: &[(&str, usize)] = &[
     // A client's shared requests, which outlast any one of their calls. They end with the last call or the client.
     ("crates/client/src/lane/gathering.rs", 1),
-    ("crates/client/src/lane/listener.rs", 2),
+    ("crates/client/src/lane/feeds.rs", 2),
     // Ends after everything that Tasks joins: those still write through it. `close` waits for it.
     // And the one that watches Raft and ends with it.
     ("crates/metadata/src/store.rs", 2),
@@ -321,6 +328,7 @@ pub(super) const POLLS: &[(&str, usize)] = &[
     ("tests/it/support/mod.rs", 2),
     // How long a fault lasts.
     ("tests/it/cluster/run.rs", 1),
+    ("tests/it/support/snapshot.rs", 1),
     // How long bytes are under way.
     ("tests/it/cluster/delay.rs", 1),
     ("tests/it/object_storage/proxy.rs", 1),

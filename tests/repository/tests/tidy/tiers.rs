@@ -31,18 +31,23 @@ fn the_gate_adds_exactly_the_targets_that_cargo_test_leaves_out() {
         .unwrap();
     let defaults = workspace["workspace_default_members"].as_array().unwrap();
     let command = last_line(".ci/test");
-    let mut left_out = BTreeSet::new();
+    let (mut left_out, mut tested) = (BTreeSet::new(), Vec::new());
     for package in workspace["packages"].as_array().unwrap() {
         let is_default = defaults.contains(&package["id"]);
-        let filter = format!("package({})", package["name"].as_str().unwrap());
-        assert_ne!(is_default, command.concat().contains(&filter), "{filter}");
         for target in package["targets"].as_array().unwrap() {
             let runs = target["test"] == true && is_default;
             if target["kind"][0] == "test" && !runs {
                 left_out.insert(target["name"].as_str().unwrap());
+            } else if target["kind"][0] != "test" && runs {
+                let name = package["name"].as_str().unwrap();
+                tested.push(name.trim_start_matches("pilgrimage-"));
             }
         }
     }
+    tested.sort_unstable();
+    let filter = format!("package(/^pilgrimage-({})$/)'", tested.join("|"));
+    let script = std::fs::read_to_string(format!("{ROOT}/.ci/test")).unwrap();
+    assert!(script.contains(&filter), "{filter}");
     let named = command.windows(2).filter(|pair| pair[0] == "--test");
     assert_eq!(BTreeSet::from_iter(named.map(|pair| &*pair[1])), left_out);
 }
@@ -56,8 +61,12 @@ fn every_ignored_test_is_run_by_the_gate_or_the_soak() {
     for source in &sources {
         let mut lines = source.text.lines().map(str::trim);
         while let Some(mark) = lines.find(|line| line.starts_with("#[ignore")) {
-            let is_gate =
-                mark == "#[ignore = \"needs root\"]" && source.path.starts_with("tests/it/");
+            let is_gate = match source.path.starts_with("tests/it/") {
+                true => mark == "#[ignore = \"needs root\"]",
+                false => {
+                    mark.starts_with("#[ignore = \"gate: ") && source.path.starts_with("crates/")
+                }
+            };
             let is_soak = mark.starts_with("#[ignore = \"soak: ");
             assert!(is_gate || is_soak, "{}: {mark}", source.path);
             // The scripts select marked tests by name, and would take a namesake out of the gate.

@@ -1,7 +1,11 @@
-//! Tells a header from a first row of data, which would be lost if it were taken for the header.
+//! Tells a header from data: a first row of data would be lost as a header, and a repeated header is no record.
+
+use std::collections::BTreeSet;
 
 use super::layout::is_number;
 use super::rows::Row;
+use crate::failure::Failure;
+use crate::input::at_line;
 
 /// Column names that are hardly ever values.
 const COMMON_NAMES: &[&str] = &[
@@ -94,6 +98,40 @@ pub(super) fn classify(rows: &[Row]) -> FirstRow {
         (true, false) => FirstRow::Header,
         (false, _) if has_matching_value => FirstRow::Data,
         _ => FirstRow::Unclear,
+    }
+}
+
+/// The names in the header, by which it is recognised where files were joined.
+#[derive(Debug)]
+pub(super) struct Header {
+    names: Vec<Vec<u8>>,
+    distinct: BTreeSet<Vec<u8>>,
+}
+
+fn folded(row: &Row) -> impl Iterator<Item = Vec<u8>> {
+    let cells = row.fields[..row.width()].iter();
+    cells.map(|cell| cell.trim_ascii().to_ascii_lowercase())
+}
+
+impl Header {
+    pub(super) fn of(row: &Row) -> Self {
+        Self {
+            names: folded(row).collect(),
+            distinct: folded(row).collect(),
+        }
+    }
+
+    /// Fails if `row` has the names in another order, because the cells below it would get the wrong ones.
+    pub(super) fn is_repeated_by(&self, row: &Row) -> Result<bool, Failure> {
+        if !folded(row).all(|cell| self.distinct.contains(&cell)) {
+            return Ok(false);
+        }
+        let is_same = Vec::from_iter(folded(row)) == self.names;
+        if !is_same && BTreeSet::from_iter(folded(row)) == self.distinct {
+            let why = "the header is repeated with its columns in another order";
+            return Err(at_line(row.line, why).hint("produce each file by itself"));
+        }
+        Ok(is_same)
     }
 }
 

@@ -8,11 +8,11 @@ mod types;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::split::{Item, Split, utf8};
+use super::split::{Item, Split};
 use crate::failure::Failure;
 use crate::input::at_line;
 use crate::output;
-use header::FirstRow;
+use header::{FirstRow, Header};
 pub(super) use layout::{Given, looks_like_csv};
 use rows::{LineEnds, Row, Rows};
 use types::Cell;
@@ -48,6 +48,7 @@ pub(super) struct Csv {
     /// The names from `--columns`.
     columns: Vec<String>,
     types: FieldTypes,
+    is_keyed: bool,
     sample: Vec<u8>,
     sample_lines: LineEnds,
     /// Bytes of the sample that `table` has consumed.
@@ -56,11 +57,17 @@ pub(super) struct Csv {
 }
 
 impl Csv {
-    pub(super) fn new(given: Given, columns: Vec<String>, types: FieldTypes) -> Self {
+    pub(super) fn new(
+        given: Given,
+        columns: Vec<String>,
+        types: FieldTypes,
+        is_keyed: bool,
+    ) -> Self {
         Self {
             given,
             columns,
             types,
+            is_keyed,
             ..Self::default()
         }
     }
@@ -95,6 +102,9 @@ impl Csv {
             has_header: !self.given.no_header,
             given_names: std::mem::take(&mut self.columns),
             types: std::mem::take(&mut self.types),
+            is_keyed: self.is_keyed,
+            header: None,
+            reports_repeat: true,
             names: Vec::new(),
             columns: 0,
             empty_rows: 0..0,
@@ -156,6 +166,10 @@ struct Table {
     has_header: bool,
     given_names: Vec<String>,
     types: FieldTypes,
+    /// A column has the key, so a row of empty values cannot be a record.
+    is_keyed: bool,
+    header: Option<Header>,
+    reports_repeat: bool,
     /// The column names; empty until the first row is read.
     names: Vec<String>,
     /// The columns in use. Unnamed ones at the end of the header count from their first value on.
@@ -198,7 +212,7 @@ impl Table {
     }
 
     fn take(&mut self, row: Row) -> Result<Option<Item>, Failure> {
-        if self.has_header && self.names.is_empty() && row.width() == 0 {
+        if row.width() == 0 && (self.is_keyed || (self.has_header && self.names.is_empty())) {
             return Ok(None);
         }
         if row.line < self.layout.header_line {
@@ -212,6 +226,7 @@ impl Table {
         if !self.names.is_empty() {
             return self.data(row);
         }
+        self.header = self.has_header.then(|| Header::of(&row));
         if !self.has_header || !self.given_names.is_empty() {
             self.names = match self.given_names.is_empty() {
                 true => names(&Row::empty(row.line, row.fields.len()))?,
@@ -266,6 +281,19 @@ impl Table {
             self.empty_rows.end += 1;
             return Ok(None);
         }
+        if let Some(header) = &self.header
+            && header.is_repeated_by(&row)?
+        {
+            if std::mem::take(&mut self.reports_repeat) {
+                let line = row.line;
+                output::warn(&format!(
+                    "line {line} repeats the header; such lines are skipped"
+                ));
+            }
+            // They were the end of a file.
+            self.empty_rows = 0..0;
+            return Ok(None);
+        }
         if let Some(line) = self.empty_rows.next() {
             self.held = Some(row);
             return self.object(&Row::empty(line, self.columns)).map(Some);
@@ -296,7 +324,7 @@ impl Table {
         }
         let mut object = vec![b'{'];
         for (name, field) in self.names[..columns].iter().zip(&row.fields) {
-            let text = utf8(field, row.line)?;
+            let text = &*String::from_utf8_lossy(field);
             let cell = self.types.cell(name, text);
             if cell == Cell::Absent {
                 continue;
@@ -325,7 +353,7 @@ fn names(header: &Row) -> Result<Vec<String>, Failure> {
             return Err(at_line(header.line, "the header is not text")
                 .hint("save the file as CSV in UTF-8"));
         }
-        let name = match utf8(field, header.line)?.trim() {
+        let name = match String::from_utf8_lossy(field).trim() {
             "" => format!("column_{}", index + 1),
             name => name.to_owned(),
         };
@@ -367,7 +395,7 @@ mod tests {
         let objects = |columns: &[&str], input: &str| {
             let columns = columns.iter().map(|name| (*name).to_owned()).collect();
             let items = all(
-                Csv::new(given, columns, FieldTypes::default()),
+                Csv::new(given, columns, FieldTypes::default(), false),
                 input.as_bytes(),
             )?;
             Ok::<String, String>(items.into_iter().map(|(_, object)| object).collect())
@@ -387,12 +415,19 @@ mod tests {
             (b"a,b\n\"1\n\",2\n3,4,5\n", "line 4: expected 2 fields"),
             (b"a,b\n1,\"2\n3,4\n", "line 2: a quote is not closed"),
             (b"a,b\n1,\"2\n3,\"4\"\n", "line 2: a field goes on"),
-            (b"a,b\n1,\xfc\n", "line 2: the text is not valid UTF-8"),
+            (b"a,b\n1,2\nb,a\n3,4\n", "line 3: the header is repeated"),
             (b"\na,a\n1,2\n", "line 2: the header names"),
         ] {
             let error = all(Csv::default(), input).unwrap_err();
             assert!(error.starts_with(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn a_repeated_header_is_no_record() {
+        let items = all(Csv::default(), b"id,b\n1,2\n,\n\"ID\",b ,\nb,b\n").unwrap();
+        let objects: String = items.into_iter().map(|(_, object)| object).collect();
+        assert_eq!(objects, r#"{"id":"1","b":"2"}{"id":"b","b":"b"}"#);
     }
 
     #[test]

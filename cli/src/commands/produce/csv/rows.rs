@@ -1,7 +1,7 @@
 //! The rows of CSV input, with their line numbers.
 
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
-use pilgrimage::types::limits;
+use pilgrimage_core::types::limits;
 
 use crate::failure::Failure;
 use crate::input::at_line;

@@ -8,7 +8,6 @@ use pilgrimage_engine::group::classic::{
     SyncRequest,
 };
 use pilgrimage_engine::group::{MemberId, Phase};
-use pilgrimage_metadata::level;
 
 const GROUP: &str = "billing";
 
@@ -421,36 +420,5 @@ async fn a_user_needs_rights_to_the_group_and_to_each_topic() {
     let all = vec![of("jobs", [(0, Ok(Some(at(1, ""))))])];
     assert_eq!(groups.fetch_offsets(GROUP, None, false).await, Ok(all));
     assert_eq!(groups.list().await.unwrap().len(), 1);
-    broker.close().await;
-}
-
-#[tokio::test]
-async fn kafka_groups_wait_until_the_upgrade_is_finalized() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with_jobs(dir.path()).await;
-    let groups = ready(&broker).await;
-    let lower = |_| {
-        let writes = vec![(level::KEY.to_owned(), None)];
-        std::future::ready(Ok::<_, pilgrimage_node::node::CatalogError>((writes, ())))
-    };
-    broker.node().edit_catalog(level::KEY, lower).await.unwrap();
-    let offsets = vec![of("jobs", [(0, at(1, "note"))])];
-    for refused in [
-        groups.find_coordinator(GROUP).await.unwrap_err(),
-        groups.join(GROUP, join(None)).await.unwrap_err(),
-        groups
-            .commit_offsets(GROUP, outsider(), offsets, None)
-            .await
-            .unwrap_err(),
-    ] {
-        assert!(
-            refused
-                .to_string()
-                .contains("`pilgrimage cluster finalize`"),
-            "{refused}"
-        );
-    }
-    broker.finalize_upgrade().await.unwrap();
-    sole_member(groups).await;
     broker.close().await;
 }

@@ -35,8 +35,13 @@ async fn the_newest_letters_of_a_queue_are_found_among_those_of_others() {
     // No more than 16 MiB.
     assert_eq!(newest(9).await, vec![long; 5]);
 
-    let silent = |settings: &mut Settings| settings.dead_letter = None;
-    let queue = super::queue(&broker, silent).await;
+    let silent = Settings {
+        topics: ["jobs".parse().unwrap()].into(),
+        dead_letter: None,
+        ..Settings::default()
+    };
+    let forced = broker.force_put_queue(&queue, silent, From::Earliest);
+    forced.await.unwrap();
     assert_eq!(broker.dead_letters(&queue, 9).await.unwrap(), None);
     broker.close().await;
 }

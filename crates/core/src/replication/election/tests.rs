@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use twox_hash::XxHash3_128;
-
 use super::*;
+use crate::testing::Rng;
 
 const LEASE_MS: u64 = 800;
 const TICK_MS: u64 = 20;
@@ -54,22 +53,14 @@ fn a_voter_that_does_not_win_lets_a_held_out_node_try() {
     assert!(timer.refuses_held_out(60_000));
 }
 
-struct Rng(u64, u64);
-
-impl Rng {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.1 += 1;
-        XxHash3_128::oneshot_with_seed(self.0, &self.1.to_le_bytes()) as u64 % bound
-    }
-}
-
 #[derive(Clone, Copy)]
 enum Message {
     PreVote,
     PreVoteGranted,
     Vote,
     VoteGranted,
-    Refused,
+    /// It names the candidate that its sender has voted for, and a voter of an earlier term adopts that vote.
+    Refused(Option<usize>),
     Append,
     Appended,
 }
@@ -112,7 +103,7 @@ struct World {
 
 impl World {
     fn new(seed: u64, longest_write_ms: u64, without: Without) -> Self {
-        let mut rng = Rng(seed, 0);
+        let mut rng = Rng(seed);
         let quorum = 2 + rng.below(2);
         let voters = (0..quorum + rng.below(quorum)).map(|_| Voter {
             timer: ElectionTimer::new(LEASE_MS),
@@ -187,8 +178,9 @@ impl World {
         let (log, is_held_out) = (self.voters[from].log, self.voters[from].is_held_out);
         let (now, voter) = (self.now, &mut self.voters[id]);
         let is_leased = voter.contact.is_some_and(|at| now < at + LEASE_MS);
-        let own_term = voter.term;
-        let would_vote = own_term < term && voter.log <= log && !is_leased;
+        let (own_term, voted_for) = (voter.term, voter.voted_for);
+        let has_voted = (own_term, voted_for) == (term, Some(from));
+        let would_vote = (own_term < term || has_voted) && voter.log <= log && !is_leased;
         match message {
             Message::PreVote => {
                 let has_precedence = self.without != Without::Precedence
@@ -197,7 +189,7 @@ impl World {
                     && voter.timer.refuses_held_out(now);
                 match would_vote && !has_precedence {
                     true => self.send(id, from, term, Message::PreVoteGranted),
-                    false => self.send(id, from, own_term, Message::Refused),
+                    false => self.send(id, from, own_term, Message::Refused(voted_for)),
                 }
             }
             Message::PreVoteGranted if term == own_term + 1 && !voter.pre_votes.is_empty() => {
@@ -208,7 +200,9 @@ impl World {
                 }
             }
             Message::Vote if would_vote => {
-                self.store_vote(id, term, Some(from));
+                if !has_voted {
+                    self.store_vote(id, term, Some(from));
+                }
                 self.send(id, from, term, Message::VoteGranted);
             }
             Message::VoteGranted if term == own_term && voter.voted_for == Some(id) => {
@@ -218,9 +212,9 @@ impl World {
                     voter.pre_votes.clear();
                 }
             }
-            Message::Refused if own_term < term => self.store_vote(id, term, None),
+            Message::Refused(candidate) if own_term < term => self.store_vote(id, term, candidate),
             Message::Append if own_term <= term => {
-                if (own_term, voter.voted_for) != (term, Some(from)) {
+                if !has_voted {
                     self.store_vote(id, term, Some(from));
                 }
                 let voter = &mut self.voters[id];

@@ -43,9 +43,9 @@ pub enum Cause {
     Disk,
     Cpu,
     Network,
-    /// The disk stalls again and again. From cluster level 6.
+    /// The disk stalls again and again.
     Stalls,
-    /// The disk is full, and there are no delays to compare. From cluster level 6.
+    /// The disk is full, and there are no delays to compare.
     Full,
 }
 

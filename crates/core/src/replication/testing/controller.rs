@@ -197,7 +197,7 @@ impl Controller {
             return;
         }
         self.now.nodes[index(node)].unfenced = true;
-        self.each(|record, min, unfenced| control::unfence(record, node, min, unfenced));
+        self.each(|record, min, unfenced| unfence(record, node, min, unfenced));
         history.seen.elected_from_elr += u64::from(before < from_elr(&self.now.records));
         self.commit(history);
     }
@@ -372,4 +372,18 @@ impl Controller {
         self.each(|record, min, _| control::min_changed(record, min));
         self.commit(history);
     }
+}
+
+/// A node is no longer fenced (N6): it leads what waits for it.
+pub(crate) fn unfence(
+    record: &mut PartitionRecord,
+    node: NodeId,
+    min: u32,
+    unfenced: impl Fn(NodeId) -> bool,
+) -> Change {
+    let complete = record.isr.contains(&node) || record.elr.contains(&node);
+    if record.leader.is_some() || !complete {
+        return Change::None;
+    }
+    control::elect(record, min, unfenced, None)
 }

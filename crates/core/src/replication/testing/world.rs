@@ -95,7 +95,7 @@ enum Event {
 pub(super) struct World {
     rng: Rng,
     mutant: Option<Mutant>,
-    /// Whether the cluster level allows several responses to a fetch (F7).
+    /// Whether leaders send several responses to a fetch (F7).
     is_pipelined: bool,
     now: u64,
     /// By time and order of making.

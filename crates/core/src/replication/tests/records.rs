@@ -3,8 +3,9 @@
 use super::*;
 use crate::replication::control::{
     Change, Extent, alter, begin_reassign, cancel_reassign, check, drop_eligibility, elect_unclean,
-    fence, finish_reassign, min_changed, move_leader, unclean_candidate, unfence,
+    fence, finish_reassign, min_changed, move_leader, unclean_candidate,
 };
+use crate::replication::testing::controller::unfence;
 use crate::types::UncleanElection;
 use std::collections::BTreeMap;
 

@@ -287,7 +287,7 @@ pub enum Refusal {
     #[error("another member has this instance id, and has not left")]
     UnreleasedInstance,
     /// `UNSUPPORTED_ASSIGNOR` (112).
-    #[error("the assignors are uniform and, from cluster level 5, range")]
+    #[error("the assignors are uniform and range")]
     UnsupportedAssignor,
     /// `STALE_MEMBER_EPOCH` (113).
     #[error("a partition has been reassigned since the member's epoch")]

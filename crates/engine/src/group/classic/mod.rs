@@ -55,7 +55,7 @@ pub struct Effects {
     pub store: bool,
     /// What to append otherwise.
     pub changes: Vec<Change>,
-    /// What to append after that. From cluster level 4.
+    /// What to append after that.
     pub details: CommitDetails,
     /// What to append for a transaction.
     pub pending: Option<PendingChange>,
@@ -88,13 +88,13 @@ impl<'a> ClassicGroup<'a> {
             let classic = self.group.classic.get_or_insert_default();
             classic.join(ticket, join, fresh, self.now, &mut self.effects)
         } else {
-            let why = "the group has members that use HTTP or, below cluster level 7, group.protocol=consumer";
+            let why = "the group has members that use HTTP";
             Err(Refusal::InconsistentProtocol(why))
         };
         self.refuse(ticket, joined);
     }
 
-    /// The same, also into a group whose members use KIP-848. From cluster level 7.
+    /// The same, also into a group whose members use KIP-848.
     pub fn join_any(&mut self, ticket: Ticket, join: &Join, fresh: MemberId, topics: &Topics) {
         if !self.group.has_consumers() {
             return self.join(ticket, join, fresh);
@@ -139,7 +139,7 @@ impl<'a> ClassicGroup<'a> {
         }
     }
 
-    /// Converts a classic group that this heartbeat is about to join, and keeps its members. From cluster level 7.
+    /// Converts a classic group that this heartbeat is about to join, and keeps its members.
     ///
     /// # Errors
     /// [`Refusal::InconsistentProtocol`] unless its members are plain consumers.

@@ -186,11 +186,6 @@ impl ClassicGroup<'_> {
         self.effects.pending = Some(change);
     }
 
-    /// Has the whole group stored in place of the details of commits, which older versions cannot read.
-    pub fn store_details_whole(&mut self) {
-        self.effects.store |= !self.effects.details.is_empty();
-    }
-
     /// Deletes the offset of a partition, if there is one.
     ///
     /// # Errors

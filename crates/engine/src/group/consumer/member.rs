@@ -29,10 +29,10 @@ pub(in crate::group) struct Consumer {
     /// A static member whose process has ended. It keeps its partitions until its session ends.
     #[serde(rename = "l", default, skip_serializing_if = "std::ops::Not::not")]
     has_left: bool,
-    /// It asks for the `range` assignor. From cluster level 5.
+    /// It asks for the `range` assignor.
     #[serde(rename = "a", default, skip_serializing_if = "std::ops::Not::not")]
     wants_range: bool,
-    /// Present if the member itself uses the classic protocol. From cluster level 7.
+    /// Present if the member itself uses the classic protocol.
     #[serde(rename = "k", default, skip_serializing_if = "Option::is_none")]
     pub(super) classic: Option<ClassicMember>,
 }

@@ -212,7 +212,7 @@ impl Call<'_> {
         let (group, id) = (&*self.group, member_id(&self.heartbeat.member));
         if 0 < classic::member_count(group) || !(group.members.is_empty() || group.has_consumers())
         {
-            let why = "the group has members that use HTTP or, below cluster level 7, group.protocol=classic: stop them first";
+            let why = "the group has members that use HTTP: stop them first";
             return Err(Refusal::InconsistentProtocol(why));
         }
         let predecessor = named(group, self.heartbeat.instance.as_deref());

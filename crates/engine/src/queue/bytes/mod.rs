@@ -1,11 +1,12 @@
 //! Converts between the engine's types and what nodes store and send.
 //!
-//! The bytes are the JSON of the [`released`] types. Those cannot gain a field or a variant, so what came with
+//! The bytes are the JSON of the [`wire`] types. What came with
 //! levels 4 and 5 is written as a time, a hash or a count that nothing else has. `tests/golden.rs` pins all of them.
 
 pub(super) mod ends;
 pub(super) mod packed;
 pub(super) mod runs;
+pub(super) mod wire;
 
 use std::num::{NonZeroU32, NonZeroU64};
 
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bounds::SCAN_MESSAGES;
 use super::delivery::read::due_time;
-use super::{Candidate, CandidateKind, Key, Note, Outcome, Read, ReadKind, Status, Step, released};
+use super::{Candidate, CandidateKind, Key, Note, Outcome, Read, ReadKind, Status, Step};
 
 /// The time of a `Kept` that is another step, and the hashes that tell which.
 const OTHER_STEP: Timestamp = Timestamp(i64::MAX);
@@ -41,18 +42,16 @@ fn hash_of(key: Key) -> u64 {
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 pub(super) enum StoredStep {
-    Released(released::Step),
+    Basic(wire::Step),
     Ended { ended: Outcome },
     Job(JobStep),
 }
 
-/// From cluster level 8.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum JobStep {
     Interrupted,
     Snoozed(u64, Timestamp, bool),
-    /// From cluster level 9, as are the next ones.
     Limited(NonZeroU32),
     Completed,
     Noted(Box<Note>),
@@ -60,14 +59,27 @@ pub(super) enum JobStep {
 
 impl From<Step> for StoredStep {
     fn from(step: Step) -> Self {
+        use wire::Step as Stored;
         match step {
+            Step::Redriven(key) => Self::Basic(Stored::Kept(REDRIVEN, hash_of(key))),
+            Step::Kept(at, key) => Self::Basic(Stored::Kept(at, hash_of(key))),
+            Step::Cancelled => Self::Basic(Stored::Kept(OTHER_STEP, CANCELLED)),
+            Step::Parked => Self::Basic(Stored::Kept(OTHER_STEP, PARKED)),
+            Step::Leased(lock_ms) => Self::Basic(Stored::Leased(lock_ms)),
+            Step::Renewed(lock_ms) => Self::Basic(Stored::Renewed(lock_ms)),
+            Step::Held => Self::Basic(Stored::Held),
+            Step::Released => Self::Basic(Stored::Released),
+            Step::Paused(delay_ms, at) => Self::Basic(Stored::Paused(delay_ms, at)),
+            Step::Accepted => Self::Basic(Stored::Accepted),
+            Step::Died(cause) => Self::Basic(Stored::Died(cause)),
+            Step::Buried => Self::Basic(Stored::Buried),
+            Step::Expired => Self::Basic(Stored::Expired),
             Step::Ended(ended) => Self::Ended { ended },
             Step::Interrupted => Self::Job(JobStep::Interrupted),
             Step::Snoozed(delay_ms, at, rests) => Self::Job(JobStep::Snoozed(delay_ms, at, rests)),
             Step::Limited(timeout_ms) => Self::Job(JobStep::Limited(timeout_ms)),
             Step::Completed => Self::Job(JobStep::Completed),
             Step::Noted(note) => Self::Job(JobStep::Noted(note)),
-            step => Self::Released(step.into()),
         }
     }
 }
@@ -75,7 +87,7 @@ impl From<Step> for StoredStep {
 impl From<StoredStep> for Step {
     fn from(step: StoredStep) -> Self {
         match step {
-            StoredStep::Released(step) => step.into(),
+            StoredStep::Basic(step) => step.into(),
             StoredStep::Ended { ended } => Self::Ended(ended),
             StoredStep::Job(JobStep::Interrupted) => Self::Interrupted,
             StoredStep::Job(JobStep::Limited(timeout_ms)) => Self::Limited(timeout_ms),
@@ -88,34 +100,9 @@ impl From<StoredStep> for Step {
     }
 }
 
-impl From<Step> for released::Step {
-    fn from(step: Step) -> Self {
-        match step {
-            Step::Redriven(key) => Self::Kept(REDRIVEN, hash_of(key)),
-            Step::Kept(at, key) => Self::Kept(at, hash_of(key)),
-            Step::Cancelled | Step::Interrupted => Self::Kept(OTHER_STEP, CANCELLED),
-            Step::Parked => Self::Kept(OTHER_STEP, PARKED),
-            Step::Leased(lock_ms) => Self::Leased(lock_ms),
-            Step::Renewed(lock_ms) => Self::Renewed(lock_ms),
-            Step::Held => Self::Held,
-            Step::Released => Self::Released,
-            Step::Paused(delay_ms, at) | Step::Snoozed(delay_ms, at, _) => {
-                Self::Paused(delay_ms, at)
-            }
-            Step::Accepted | Step::Completed | Step::Ended(_) => Self::Accepted,
-            Step::Died(cause) => Self::Died(cause),
-            Step::Buried => Self::Buried,
-            Step::Expired => Self::Expired,
-            Step::Limited(_) | Step::Noted(_) => {
-                unreachable!("the adapter sets no timeout, and leaves notes out")
-            }
-        }
-    }
-}
-
-impl From<released::Step> for Step {
-    fn from(step: released::Step) -> Self {
-        use released::Step as Stored;
+impl From<wire::Step> for Step {
+    fn from(step: wire::Step) -> Self {
+        use wire::Step as Stored;
         match step {
             Stored::Kept(OTHER_STEP, CANCELLED) => Self::Cancelled,
             Stored::Kept(OTHER_STEP, PARKED) => Self::Parked,
@@ -134,7 +121,7 @@ impl From<released::Step> for Step {
     }
 }
 
-impl From<Read> for released::Read {
+impl From<Read> for wire::Read {
     fn from(read: Read) -> Self {
         Self {
             topic: read.topic,
@@ -150,8 +137,8 @@ impl From<Read> for released::Read {
     }
 }
 
-impl From<released::Read> for Read {
-    fn from(read: released::Read) -> Self {
+impl From<wire::Read> for Read {
+    fn from(read: wire::Read) -> Self {
         Self {
             topic: read.topic,
             partition: read.partition,
@@ -166,7 +153,7 @@ impl From<released::Read> for Read {
     }
 }
 
-impl From<Candidate> for released::Candidate {
+impl From<Candidate> for wire::Candidate {
     fn from(candidate: Candidate) -> Self {
         Self {
             offset: candidate.offset,
@@ -182,8 +169,8 @@ impl From<Candidate> for released::Candidate {
     }
 }
 
-impl From<released::Candidate> for Candidate {
-    fn from(candidate: released::Candidate) -> Self {
+impl From<wire::Candidate> for Candidate {
+    fn from(candidate: wire::Candidate) -> Self {
         Self {
             offset: candidate.offset,
             key: candidate.key,
@@ -198,7 +185,7 @@ impl From<released::Candidate> for Candidate {
     }
 }
 
-/// A [`Status`] between nodes. Those of level 6 know no `Ended(Outcome::Cancelled)`.
+/// A [`Status`] between nodes, in the form that 0.8.0 sends.
 #[derive(Serialize, Deserialize)]
 pub(super) enum SentStatus {
     Undelivered(Option<Timestamp>),

@@ -1,4 +1,4 @@
-//! The states of parked messages, in Base64. From cluster level 6.
+//! The states of parked messages, in Base64.
 //!
 //! Each is a sequence of LEB128 numbers: the offsets since the previous message, the attempt, a tag for the stage, the
 //! stage's stored fields, the key's hash if the tag has the bit `HAS_KEY`, and the number of snoozes if it has `HAS_SNOOZES`.
@@ -21,7 +21,6 @@ const PAUSED: u64 = 2;
 const LEASED: u64 = 3;
 const HELD: u64 = 4;
 const HAS_KEY: u64 = 8;
-/// From cluster level 8, as is the next bit.
 const HAS_SNOOZES: u64 = 16;
 const RESTS_KEY: u64 = 32;
 

@@ -71,7 +71,7 @@ impl Queue {
         self.acknowledge_as(Step::Accepted, requests, Moment(now), wall)
     }
 
-    /// The same for jobs that are accepted with their results. From cluster level 9.
+    /// The same for jobs that are accepted with their results.
     pub fn complete(
         &mut self,
         requests: &[(Token, Action)],

@@ -459,7 +459,7 @@ impl PartitionEditor<'_> {
             }
             match found.at(offset).map(|it| it.kind) {
                 _ if self.share.live.replaced_ahead.contains(&offset) => {
-                    // Below level 7, the fold would otherwise take it for accepted by its last consumer.
+                    // In a queue that stores no reasons, the fold would otherwise take it for accepted by its last consumer.
                     choice.step_one(Step::Released, offset);
                     choice.end(Outcome::Replaced, offset);
                 }

@@ -5,7 +5,8 @@ use std::num::NonZeroU64;
 use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
-use crate::queue::{bounds, released};
+use crate::queue::bounds;
+use crate::queue::bytes::wire;
 
 /// The hash of a message's key. None if it has no key, or its queue does not use keys.
 pub type Key = Option<NonZeroU64>;
@@ -26,14 +27,14 @@ pub struct Reservation {
     pub id: u64,
     /// The stretches of the logs to read.
     pub reads: Vec<Read>,
-    /// The indexes of the reads whose due messages need a [`KeyHistory`](crate::queue::KeyHistory). From cluster level 7.
+    /// The indexes of the reads whose due messages need a [`KeyHistory`](crate::queue::KeyHistory).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs_histories: Vec<usize>,
 }
 
 /// A stretch of a partition's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "released::Read", into = "released::Read")]
+#[serde(from = "wire::Read", into = "wire::Read")]
 pub struct Read {
     /// The topic.
     pub topic: TopicId,
@@ -52,9 +53,9 @@ pub enum ReadKind {
     Messages(u32),
     /// The rest of the log, as [scanned](Candidate::scanned) candidates.
     Scan,
-    /// The same for this many offsets that a filter has reported. From cluster level 5.
+    /// The same for this many offsets that a filter has reported.
     ShortScan(u32),
-    /// The rest of the log, as plain candidates for the index of parked messages. From cluster level 5.
+    /// The rest of the log, as plain candidates for the index of parked messages.
     Index,
 }
 
@@ -97,7 +98,7 @@ impl Found {
 
 /// A record that may be handed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "released::Candidate", into = "released::Candidate")]
+#[serde(from = "wire::Candidate", into = "wire::Candidate")]
 pub struct Candidate {
     /// Its offset.
     pub offset: Offset,
@@ -116,9 +117,9 @@ pub enum CandidateKind {
     Tombstone,
     /// A redriven dead letter, which is older than any other message of its key.
     Redriven,
-    /// A redriven copy whose original compaction will remove, and whose due time it takes. From cluster level 5.
+    /// A redriven copy whose original compaction will remove, and whose due time it takes.
     Replacing,
-    /// A message whose key occurs among the records that a transaction hides (PROTOCOL Q15). From cluster level 5.
+    /// A message whose key occurs among the records that a transaction hides (PROTOCOL Q15).
     InDoubt,
 }
 

@@ -77,7 +77,7 @@ impl SharePartition {
 }
 
 impl Queue {
-    /// As [`cancel`](Self::cancel), and remembers the cancellation. From cluster level 5.
+    /// As [`cancel`](Self::cancel), and remembers the cancellation.
     pub fn cancel_permanently(
         &mut self,
         at: Position,

@@ -1,5 +1,5 @@
 //! Keeps the cancellations of topics that were removed from a queue, in case they return (PROTOCOL Q9).
-//! From cluster level 9, only subscriptions do that, and other queues keep [more](super::former).
+//! Only subscriptions do that, and other queues keep [more](super::former).
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ impl Detached {
 
 impl Queue {
     /// As [`configure`](Self::configure), but keeps the cancellations of removed topics. Also returns whether there
-    /// were any; the queue must then be written as a whole. From cluster level 6.
+    /// were any; the queue must then be written as a whole.
     pub fn configure_keeping_cancellations(
         &mut self,
         settings: Settings,

@@ -1,15 +1,17 @@
 //! Remembers what a queue has finished in the topics that it no longer consumes, so that it stays finished if they
-//! return (PROTOCOL Q36). A deleted queue is one that has only such topics. From cluster level 9.
+//! return (PROTOCOL Q36). A deleted queue is one that has only such topics.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use pilgrimage_core::types::{Offset, Partition, Shape, Timestamp, TopicId, TopicName};
+use pilgrimage_core::types::{GroupName, Offset, Partition, Shape, Timestamp, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
 use crate::queue::endings::outcomes::ENTRY_BYTES;
 use crate::queue::state::partition::SharePartition;
-use crate::queue::{Change, Outcome, Position, Queue, Ranges, Refusal, Settings, bounds};
+use crate::queue::{
+    Change, Outcome, Position, Queue, QueueConfig, Ranges, Refusal, Settings, bounds,
+};
 
 /// About what a deleted queue takes besides its partitions.
 const DELETED_QUEUE_BYTES: usize = 3 * 1024;
@@ -33,6 +35,7 @@ impl FormerPartition {
         let mut share = SharePartition::new(live.generation, 0);
         share.unseen = Ranges::default();
         share.ends = live.ends.clone();
+        share.starts = live.starts.clone();
         share.cancelled = live.cancelled.clone();
         share.outcomes = live.outcomes.clone();
         share.history = live.history.clone();
@@ -214,15 +217,18 @@ impl Former {
 }
 
 impl Queue {
-    /// What it must remember of the topics that it is `leaving`. One in which nothing is finished needs no memory.
-    fn leave(&self, leaving: impl Fn(TopicId) -> bool) -> Former {
+    /// What it must remember of the topics that it is `leaving`. One in which nothing is finished needs no memory,
+    /// unless it `keeps_all`.
+    fn leave(&self, leaving: impl Fn(TopicId) -> bool, keeps_all: bool) -> Former {
         let is_untouched = |it: &FormerPartition| {
             it.share.unseen == Ranges::from(0) && it.share.cancelled.is_empty()
         };
         let topics = self.topics.values().filter(|it| leaving(it.id));
         let topics = topics.map(|it| (it.id, it.shares.iter().map(FormerPartition::of).collect()));
         let mut former = Former(topics.collect());
-        former.0.retain(|_, it| !it.iter().all(is_untouched));
+        former
+            .0
+            .retain(|_, it| keeps_all || !it.iter().all(is_untouched));
         former
     }
 
@@ -237,7 +243,7 @@ impl Queue {
     ) -> Result<(Vec<Change>, bool), Refusal> {
         let removed = self.settings.topics.difference(&settings.topics);
         let removed = Vec::from_iter(removed.filter_map(|name| Some(topics.get(name)?.id)));
-        let left = self.leave(|id| removed.contains(&id));
+        let left = self.leave(|id| removed.contains(&id), false);
         let changes = self.configure(settings, topics, starts, now)?;
         let has_kept = !left.is_empty();
         if has_kept {
@@ -248,6 +254,21 @@ impl Queue {
 
     /// What remains of the queue if it is deleted now. None if it has finished nothing.
     pub fn remains(&self, wall: Timestamp) -> Option<Self> {
+        self.remains_with(None, wall)
+    }
+
+    /// The same with its configuration and its pause, unless those are the defaults of its name. From cluster level 10.
+    pub fn configured_remains(&self, name: &GroupName, wall: Timestamp) -> Option<Self> {
+        let (config, mut default) = (self.config(), Settings::of(name));
+        if self.is_provisional {
+            // Its submitters have chosen them, perhaps by mistake.
+            default.topics.clone_from(&self.settings.topics);
+        }
+        let is_chosen = self.is_paused || config != QueueConfig::from(default);
+        self.remains_with(is_chosen.then_some(config), wall)
+    }
+
+    fn remains_with(&self, config: Option<QueueConfig>, wall: Timestamp) -> Option<Self> {
         let settings = Settings {
             // A dead job's letter says why it has failed.
             dead_letter: self.settings.dead_letter.clone(),
@@ -257,7 +278,12 @@ impl Queue {
         remains.deleted_at = Some(wall);
         remains.detached = self.detached.clone();
         remains.former = self.former.clone();
-        remains.former.append(self.leave(|_| true));
+        // Remains last as long as one of their former topics does.
+        remains
+            .former
+            .append(self.leave(|_| true, config.is_some()));
+        remains.is_paused = self.is_paused && config.is_some();
+        remains.former_config = config.map(Box::new);
         Some(remains).filter(Self::has_former_topics)
     }
 
@@ -266,6 +292,12 @@ impl Queue {
         self.generation = self.generation.max(remains.generation + 1);
         self.detached = remains.detached.clone();
         self.former = remains.former.clone();
+        self.is_paused = remains.is_paused;
+    }
+
+    /// The configuration that these [remains](Self::configured_remains) have kept.
+    pub fn former_config(&self) -> Option<&QueueConfig> {
+        self.former_config.as_deref()
     }
 
     /// When it was deleted, if these are only its [remains](Self::remains).
@@ -282,6 +314,11 @@ impl Queue {
     pub fn former_bytes(&self) -> usize {
         let partitions = self.former.0.values().flatten();
         let own = self.deleted_at.map_or(0, |_| DELETED_QUEUE_BYTES);
+        let configs = self.former_config.iter();
+        let names = configs.flat_map(|it| it.settings.topics.iter().chain(&it.urgent));
         own + partitions.map(FormerPartition::bytes).sum::<usize>()
+            + names
+                .map(|it| ENTRY_BYTES + it.as_str().len())
+                .sum::<usize>()
     }
 }

@@ -1,4 +1,4 @@
-//! Remembers how messages ended (PROTOCOL Q23). From cluster level 6.
+//! Remembers how messages ended (PROTOCOL Q23).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::queue::state::partition::{SharePartition, Stage};
 use crate::queue::{Queue, Ranges, Step, bounds};
-use pilgrimage_core::types::Capability;
 
 /// How a message ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -44,7 +43,7 @@ pub(crate) struct Outcomes {
     /// Outcomes below this offset may be missing.
     #[serde(rename = "f")]
     pub(crate) known_from: u64,
-    /// The same for exclusions. From cluster level 7.
+    /// The same for exclusions.
     #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
     pub(crate) exact_from: Option<u64>,
 }
@@ -173,33 +172,30 @@ impl SharePartition {
 }
 
 impl Queue {
-    /// Makes a new queue remember outcomes, as far as the cluster level allows.
-    pub fn with_outcomes(mut self, level: u32) -> Self {
-        if self.keep_outcomes(level) {
+    /// Makes a new queue remember outcomes.
+    pub fn with_outcomes(mut self) -> Self {
+        if self.keep_outcomes() {
             for share in self.topics.values_mut().flat_map(|topic| &mut topic.shares) {
-                let start = share.first_unseen();
-                share.outcomes = Some(Outcomes::starting_at(start, self.stores_reasons));
+                share.outcomes = Some(Outcomes::starting_at(share.first_unseen(), true));
             }
         }
         self
     }
 
-    /// The same from now on, for a queue from an earlier level. Returns whether it has changed, and must then be written
-    /// as a whole.
-    pub fn keep_outcomes(&mut self, level: u32) -> bool {
-        let begins = !self.keeps_outcomes && Capability::MessageTraces.level() <= level;
-        let begins_reasons = !self.stores_reasons && Capability::EndReasons.level() <= level;
-        if !begins && !begins_reasons {
+    /// The same from now on, for a queue that was stored below level 7. Returns whether it has changed, and must then be
+    /// written as a whole.
+    pub fn keep_outcomes(&mut self) -> bool {
+        if self.stores_reasons {
             return false;
         }
-        (self.keeps_outcomes, self.stores_reasons) = (true, begins_reasons);
+        (self.keeps_outcomes, self.stores_reasons) = (true, true);
         for share in self.topics.values_mut().flat_map(|topic| &mut topic.shares) {
             let known_from = share.unseen.last().map_or(0, |rest| rest.start);
             let outcomes = share.outcomes.get_or_insert_with(|| Outcomes {
                 known_from,
                 ..Outcomes::default()
             });
-            outcomes.exact_from = begins_reasons.then_some(known_from);
+            outcomes.exact_from = Some(known_from);
         }
         true
     }

@@ -70,7 +70,9 @@ impl SharePartition {
     /// The generation of a message's tokens.
     pub(crate) fn generation_at(&self, offset: u64) -> u64 {
         let replayed = self.replay_from(offset).map_or(0, |it| it.generation);
-        self.generation.max(replayed)
+        self.generation
+            .max(replayed)
+            .max(self.start_generation(offset))
     }
 
     /// Forgets that the offsets from `end` on were replayed.
@@ -111,7 +113,7 @@ impl SharePartition {
 
 impl Queue {
     /// As [`rewind`](Self::rewind), but earlier messages also keep their tokens, and the queue remembers the replay.
-    /// Each position comes with the end of its log. From cluster level 7.
+    /// Each position comes with the end of its log.
     pub fn replay(&mut self, spans: &[(Position, Offset)], now: u64, wall: Timestamp) {
         let known = Vec::from_iter(spans.iter().filter_map(|(at, end)| {
             let slot = self.slot(at.topic, at.partition)?;

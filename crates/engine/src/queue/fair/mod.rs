@@ -1,4 +1,4 @@
-//! Fair queues, in which keys take turns and may have limits (PROTOCOL Q27). From cluster level 7.
+//! Fair queues, in which keys take turns and may have limits (PROTOCOL Q27).
 //!
 //! Such a queue reads ahead of its consumers, so that it knows every key that waits. The due messages of a key form its
 //! *lane*, whether they are tracked or parked, and [`Turns`] chooses among the lanes. A parked message is tracked only

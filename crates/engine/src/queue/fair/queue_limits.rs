@@ -1,4 +1,4 @@
-//! The `concurrency` and the `rate` of a whole queue. From cluster level 8.
+//! The `concurrency` and the `rate` of a whole queue.
 
 use super::turns::BURST_NS;
 use super::{Fairness, KeyLimit};

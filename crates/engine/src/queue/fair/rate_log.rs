@@ -1,10 +1,10 @@
-//! Stores which keys have had a delivery within a long `key_rate`, for the next coordinator. From cluster level 8.
+//! Stores which keys have had a delivery within a long `key_rate`, for the next coordinator.
 
 use std::num::NonZeroU64;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use pilgrimage_core::types::{Capability, Timestamp};
+use pilgrimage_core::types::Timestamp;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::spent::{SPENT_BYTES, ShortKey, shorten};
@@ -93,7 +93,7 @@ impl Queue {
         let keys = if UNSTORED_MS < interval { keys } else { &[] };
         let has_news =
             !keys.is_empty() || self.rate_log.0.iter().any(|it| it.is_over(interval, wall));
-        (has_news && Capability::LastingLimits.level() <= self.agenda.level).then(|| {
+        (has_news && self.agenda.stores_parking()).then(|| {
             let deliveries = Deliveries(wall, keys.iter().copied().map(shorten).collect());
             self.log_deliveries(&deliveries);
             Change::Delivered(deliveries)

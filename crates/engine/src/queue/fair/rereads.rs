@@ -1,10 +1,8 @@
 //! A fair queue reads a stretch of the log again for two reasons. It learns the keys of the messages from before it was
-//! fair, from cluster level 8. And when a message has gone, it finds the others that have, so that they need no turn each.
+//! fair. And when a message has gone, it finds the others that have, so that they need no turn each.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
-
-use pilgrimage_core::types::Capability;
 
 use crate::queue::delivery::acquire::Choice;
 use crate::queue::delivery::reserve::max_partitions;
@@ -50,9 +48,7 @@ impl Queue {
     /// Whether it stores the keys that it learns. A queue in a key mode has known them all along.
     pub(super) fn learns_keys(&self) -> bool {
         let has_key_mode = self.settings.key_ordered || self.latest_per_key;
-        !self.fairness.is_off()
-            && !has_key_mode
-            && Capability::LastingLimits.level() <= self.agenda.level
+        !self.fairness.is_off() && !has_key_mode && self.agenda.stores_parking()
     }
 
     pub(crate) fn has_unread_key(&self, id: MessageId) -> bool {

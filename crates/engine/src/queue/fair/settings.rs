@@ -21,7 +21,7 @@ pub struct Fairness {
     pub key_concurrency: Option<NonZeroU32>,
     /// How often one key gets a delivery.
     pub key_rate: Option<KeyRate>,
-    /// The most messages of the whole queue in flight. From cluster level 8, as are the next two.
+    /// The most messages of the whole queue in flight.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<NonZeroU32>,
     /// How often the whole queue has a delivery.
@@ -48,7 +48,7 @@ pub enum KeyLimit {
     Concurrency,
     /// `key_rate`.
     Rate,
-    /// One of its messages was snoozed for the whole key. From cluster level 8, as are the next two.
+    /// One of its messages was snoozed for the whole key.
     Rest,
     /// The queue's `concurrency`.
     QueueConcurrency,
@@ -126,7 +126,7 @@ impl Queue {
             return false;
         }
         let needs_keys = !self.knows_keys();
-        self.fairness = fairness;
+        (self.fairness, self.is_provisional) = (fairness, false);
         if fairness.key_rate.is_none() {
             self.rate_log = RateLog::default();
         }
@@ -166,6 +166,8 @@ impl Queue {
         if is_paused {
             self.end_reservations();
         }
-        std::mem::replace(&mut self.is_paused, is_paused) != is_paused
+        let is_changed = std::mem::replace(&mut self.is_paused, is_paused) != is_paused;
+        self.is_provisional &= !is_changed;
+        is_changed
     }
 }

@@ -1,4 +1,4 @@
-//! The topics whose messages go before all others, within the limits. From cluster level 8.
+//! The topics whose messages go before all others, within the limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -47,7 +47,7 @@ impl Replacements {
 
 impl Queue {
     /// Notes whether the consumer sends stretches. Returns whether the queue has changed, and must then be written as a
-    /// whole. From cluster level 5.
+    /// whole.
     pub fn set_filtered(&mut self, is_filtered: bool) -> bool {
         let is_change = self.latest_per_key && self.is_filtered != is_filtered;
         if is_change {

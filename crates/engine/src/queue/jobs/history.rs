@@ -1,5 +1,5 @@
 //! What a queue stores about its jobs only to show them: their times, retries and stack traces, and which of them had a
-//! result (PROTOCOL Q38). No delivery depends on it. From cluster level 9.
+//! result (PROTOCOL Q38). No delivery depends on it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,10 +15,10 @@ use crate::queue::{
     bounds,
 };
 
-/// The stack traces that wait for their dead letters. Further letters get none, because a queue must fit into one record.
-const DYING_STACK_BYTES: usize = 1024 * 1024;
+/// The stack traces that wait for their dead letters. A queue must fit into one record.
+pub(super) const DYING_STACK_BYTES: usize = 1024 * 1024;
 /// What a stack trace takes besides its text.
-const STACK_OVERHEAD: usize = 128;
+pub(super) const STACK_OVERHEAD: usize = 128;
 /// The times or the retry of a job take as much memory as so many outcomes.
 const NOTE_WEIGHT: usize = 3;
 /// By how many milliseconds the clocks may drift apart before a running job's start is corrected.
@@ -256,7 +256,7 @@ impl Queue {
         })
     }
 
-    fn dying_stack_bytes(&self) -> usize {
+    pub(super) fn dying_stack_bytes(&self) -> usize {
         let shares = self
             .agenda
             .dying

@@ -83,6 +83,13 @@ impl LastErrors {
         self.by_message.get(&id).is_some_and(|it| it.had_stack)
     }
 
+    /// The error had a stack trace, which only its dead letter may keep.
+    pub(super) fn mark_stack(&mut self, id: MessageId) {
+        if let Some(error) = self.by_message.get_mut(&id) {
+            error.had_stack = true;
+        }
+    }
+
     fn forget_stack(&mut self, number: u64) {
         self.stack_bytes -= self.stacks.remove(&number).map_or(0, |it| it.len());
     }

@@ -1,8 +1,9 @@
-//! What a queue does for jobs beyond delivering them (PROTOCOL Q31 to Q33, Q37 and Q38). From cluster level 8.
+//! What a queue does for jobs beyond delivering them (PROTOCOL Q31 to Q33, Q37 and Q38).
 
 mod history;
 mod interrupt;
 mod last_errors;
+mod rejections;
 mod search;
 mod snooze;
 mod status;
@@ -12,6 +13,7 @@ pub(crate) use history::History;
 pub use history::{JobTimes, Note, RetriedAs};
 pub(crate) use last_errors::LastErrors;
 pub use last_errors::shorten_stack;
+pub use rejections::Rejection;
 pub use search::{FoundJobs, Phase};
 pub use snooze::Snooze;
 pub(crate) use snooze::Snoozes;

@@ -53,6 +53,9 @@ pub struct FoundJobs {
     pub jobs: Vec<(Offset, Status)>,
     /// Further ones are below this offset.
     pub before: Offset,
+    /// Below this offset, the queue may have forgotten that jobs are dead. Older versions ignore it.
+    #[serde(default)]
+    pub known_from: Offset,
 }
 
 impl FoundJobs {
@@ -128,6 +131,7 @@ impl SharePartition {
         FoundJobs {
             jobs,
             before: Offset(before),
+            known_from: Offset(self.outcomes.as_ref().map_or(0, |it| it.known_from)),
         }
     }
 }

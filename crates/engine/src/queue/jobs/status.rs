@@ -20,7 +20,7 @@ pub struct JobStatus {
     pub token: Token,
     /// Why its latest failure failed, as far as the queue remembers.
     pub last_error: Option<String>,
-    /// Those of a job that runs, is dead or is cancelled. Older versions ignore this and the next fields.
+    /// Those of a job that runs, is dead or is cancelled.
     #[serde(default)]
     pub times: JobTimes,
     /// Whether its last error came with a stack trace.

@@ -1,4 +1,4 @@
-//! Ends a delivery at its deadline, however often its lock is renewed (PROTOCOL Q37). From cluster level 9.
+//! Ends a delivery at its deadline, however often its lock is renewed (PROTOCOL Q37).
 
 use std::num::NonZeroU32;
 

@@ -38,7 +38,7 @@ impl Queue {
         })
     }
 
-    /// Sets `latest_per_key` on a new queue. From cluster level 4.
+    /// Sets `latest_per_key` on a new queue.
     pub fn with_latest_per_key(mut self, is_on: bool) -> Self {
         self.latest_per_key = is_on;
         self

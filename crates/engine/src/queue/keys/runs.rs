@@ -10,7 +10,7 @@ use crate::queue::{Key, Moment, Queue, Reservation};
 const RUN_MAX: usize = 10;
 
 impl Queue {
-    /// As [`reserve`](Self::reserve), and with `key_ordered` a message comes with the next ones of its key. From cluster level 5.
+    /// As [`reserve`](Self::reserve), and with `key_ordered` a message comes with the next ones of its key.
     pub fn reserve_runs(&mut self, max: usize, now: u64, wall: Timestamp) -> Option<Reservation> {
         let now = Moment(now);
         if !self.settings.key_ordered || self.latest_per_key {

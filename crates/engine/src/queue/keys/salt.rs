@@ -21,7 +21,7 @@ pub(crate) fn hint_of(hash: u64) -> u32 {
 }
 
 impl Queue {
-    /// Gives the queue a random salt if it needs one. It must then be written as a whole. From cluster level 5.
+    /// Gives the queue a random salt if it needs one. It must then be written as a whole.
     pub fn ensure_salt(&mut self, random: impl FnOnce() -> [u8; 16]) -> bool {
         let is_missing = self.latest_per_key && self.salt.is_none();
         if is_missing {

@@ -1,9 +1,9 @@
-//! Lets a queue with `key_ordered` deliver new messages while it rebuilds its index (PROTOCOL Q22). From cluster level 7.
+//! Lets a queue with `key_ordered` deliver new messages while it rebuilds its index (PROTOCOL Q22).
 //!
 //! The queue knows the offsets of its parked messages, but not yet their keys. So the consumer looks up where the
 //! earlier records of a new message's key are, and the message goes out if none of those is parked.
 
-use pilgrimage_core::types::{Capability, Offset};
+use pilgrimage_core::types::Offset;
 use serde::{Deserialize, Serialize};
 
 use crate::queue::state::agenda::{Look, LookKind};
@@ -73,6 +73,6 @@ impl PartitionEditor<'_> {
     }
 
     pub(super) fn can_use_histories(&self) -> bool {
-        Capability::KeyHistories.level() <= self.agenda.level && !self.share.live.needs_index
+        self.agenda.stores_parking() && !self.share.live.needs_index
     }
 }

@@ -1,5 +1,5 @@
 //! *Parked* messages: those that wait for their time or their key, of which a queue stores only the offsets
-//! (PROTOCOL Q17). From cluster level 5.
+//! (PROTOCOL Q17).
 //!
 //! A queue with many tracked messages parks further ones that must wait, and tracks each again when it can be delivered.
 //! One that is nearly full also parks those that it tracks, whatever they wait for.

@@ -1,5 +1,5 @@
 //! What a partition stores so that a new coordinator can deliver before it has rebuilt the index of parked messages
-//! (PROTOCOL Q22). From cluster level 6.
+//! (PROTOCOL Q22).
 //!
 //! The earliest due time of each block says which part of the log to read first. With `latest_per_key`, scans go on
 //! meanwhile and store the keys of their records, so that the rebuild can finish the parked messages that those replace.

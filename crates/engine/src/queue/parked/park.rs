@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use pilgrimage_core::types::Capability;
-
 use super::budget::STATE_WEIGHT;
 use super::{Claim, ParkingBudget, Waiting};
 use crate::queue::fair::{KEY_WEIGHT, Turns};
@@ -109,13 +107,10 @@ impl Parker {
 }
 
 impl Queue {
-    /// Lets the queue park messages within this budget, as far as the cluster level allows.
-    pub fn allow_parking(&mut self, budget: &ParkingBudget, level: u32) {
-        if level < Capability::ParkedMessages.level() {
-            return;
-        }
-        self.agenda.claim.get_or_insert_with(|| Claim::new(budget));
-        if std::mem::replace(&mut self.agenda.level, level) != level {
+    /// Lets the queue park messages within this budget.
+    pub fn allow_parking(&mut self, budget: &ParkingBudget) {
+        if self.agenda.claim.is_none() {
+            self.agenda.claim = Some(Claim::new(budget));
             for slot in self.agenda.parked.clone() {
                 self.settle(slot);
             }

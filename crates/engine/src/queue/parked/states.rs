@@ -1,4 +1,4 @@
-//! Parks tracked messages, so that those that wait never fill a queue. From cluster level 6.
+//! Parks tracked messages, so that those that wait never fill a queue.
 //!
 //! Where the log does not tell all that the queue knows of such a message, such as its attempts, it is parked *with
 //! its state*. That is stored in a few bytes, and any later step tracks the message again as it was.

@@ -110,32 +110,53 @@ impl Queue {
         standings.collect()
     }
 
-    /// The offsets from which retention must keep the records. Without `keep_unfinished`, or after a week without
-    /// a consumer, those are only the uncopied letters: a forgotten queue must not fill the disk. A paused queue
-    /// does not count as forgotten.
-    pub fn needed(&self, now: u64) -> Vec<Position> {
-        let now = Moment(now);
-        let is_wanted = self.is_paused || now <= self.agenda.wanted + FORGOTTEN_MS;
-        let keeps_all = self.settings.keep_unfinished && is_wanted;
-        let topics = self.topics.values();
-        let shares = topics.flat_map(|topic| {
-            let shares = (0..).zip(&topic.shares);
-            shares.filter_map(move |(partition, share)| {
-                Some(Position {
+    /// The offsets from which retention must keep the records. Without `keep_unfinished`, those are only the uncopied
+    /// letters.
+    pub fn needed(&self) -> Vec<Position> {
+        self.first_of(|share| match self.settings.keep_unfinished {
+            true => Some(share.done()),
+            false => share.dying.keys().next().copied(),
+        })
+    }
+
+    /// The same for compaction. With `latest_per_key`, a newer record ends a message anyway, unless that is in flight.
+    pub fn needed_by_compaction(&self) -> Vec<Position> {
+        let keeps = self.settings.keep_unfinished;
+        if keeps && !self.latest_per_key {
+            return self.needed();
+        }
+        self.first_of(|share| {
+            // A transaction may yet reject the message that it holds.
+            let is_spared = |stage| match stage {
+                Stage::Held => true,
+                Stage::Leased { .. } => keeps,
+                Stage::Released { .. } | Stage::Paused { .. } | Stage::Kept { .. } => false,
+            };
+            let may_have_any = keeps || !self.prepared.is_empty();
+            let mut open = share.open.iter().take_while(|_| may_have_any);
+            let in_flight = open.find(|(_, it)| is_spared(it.stage)).map(|it| it.0);
+            in_flight
+                .into_iter()
+                .chain(share.dying.keys().next())
+                .min()
+                .copied()
+        })
+    }
+
+    fn first_of(&self, first: impl Fn(&SharePartition) -> Option<u64>) -> Vec<Position> {
+        let mut positions = Vec::new();
+        for topic in self.topics.values() {
+            for (partition, share) in (0..).zip(&topic.shares) {
+                positions.extend(first(share).map(|offset| Position {
                     topic: topic.id,
                     partition: Partition(partition),
-                    offset: Offset(match keeps_all {
-                        true => share.done(),
-                        false => *share.dying.keys().next()?,
-                    }),
-                })
-            })
-        });
-        shares.collect()
+                    offset: Offset(offset),
+                }));
+            }
+        }
+        positions
     }
 }
-
-pub(crate) const FORGOTTEN_MS: u64 = 7 * 24 * 3_600_000;
 
 impl SharePartition {
     /// `done`, `seen` and the counts, in a log that begins at `start`. The unseen messages among `passed`

@@ -1,8 +1,7 @@
-//! Whether a queue has a consumer, and how long retention spares the messages of one that has none (PROTOCOL Q7).
+//! Whether a queue has a consumer.
 
 use pilgrimage_core::types::NodeId;
 
-use crate::queue::reports::counts::FORGOTTEN_MS;
 use crate::queue::{Moment, Queue};
 
 /// A consumer that has asked within this many milliseconds is still there.
@@ -58,12 +57,5 @@ impl Queue {
     pub fn note_consumer(&mut self, now: u64) {
         let now = Moment(now);
         self.agenda.wanted = now;
-    }
-
-    /// The milliseconds that are left; none without `keep_unfinished`, and none during a pause, which has no limit.
-    pub fn kept_for(&self, now: u64) -> Option<u64> {
-        let now = Moment(now);
-        let left = (self.agenda.wanted + FORGOTTEN_MS).since(now);
-        (self.settings.keep_unfinished && !self.is_paused).then_some(left)
     }
 }

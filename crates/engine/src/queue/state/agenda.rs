@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use pilgrimage_core::health::QueueTotals;
-use pilgrimage_core::types::{Capability, NodeId, Offset, Timestamp};
+use pilgrimage_core::types::{NodeId, Offset, Timestamp};
 
 use crate::queue::fair::{ReadAhead, Turns};
 use crate::queue::jobs::LastErrors;
@@ -71,8 +71,6 @@ pub(crate) struct Agenda {
     pub(crate) awaiting_room: BTreeSet<Slot>,
     /// None until the queue may park messages.
     pub(crate) claim: Option<Claim>,
-    /// The cluster level, from then on.
-    pub(crate) level: u32,
     /// When to search again for tracked messages that can be parked.
     pub(crate) parks_from: Moment,
     /// Where the next search for new messages begins.
@@ -194,9 +192,9 @@ impl Look {
 }
 
 impl Agenda {
-    /// Whether the queue may store a [`Parking`](crate::queue::Parking).
+    /// Whether the queue may store a [`Parking`](crate::queue::Parking) or a spent rate, which need the node's budget.
     pub(crate) fn stores_parking(&self) -> bool {
-        Capability::ParkedStates.level() <= self.level
+        self.claim.is_some()
     }
 
     /// The most messages that the node's budget lets the queue track. None if they are not charged.

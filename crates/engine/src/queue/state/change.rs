@@ -29,13 +29,13 @@ pub enum Change {
     Prepared(u128, Prepared),
     /// Whether a transaction that messages were held for has happened.
     Settled(u128, bool),
-    /// What became of the parked messages of a partition. From cluster level 6.
+    /// What became of the parked messages of a partition.
     Parking(Slot, Parking),
-    /// Keys have spent their rate. From cluster level 8.
+    /// Keys have spent their rate.
     Delivered(Deliveries),
 }
 
-/// A change of waiting messages, mostly parked ones, that is no [`Step`] of the released format.
+/// A change of waiting messages, mostly parked ones, that is no [`Step`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Parking {
@@ -48,9 +48,8 @@ pub enum Parking {
     /// The index is complete, and all those messages are finished.
     Indexed,
     /// The messages at these offsets, tracked ones too, have these keys. All keys below the second offset are now known.
-    /// From cluster level 8.
     Keys(BTreeMap<u64, NonZeroU64>, Option<u64>),
-    /// The last leases of these messages do not count. From cluster level 8.
+    /// The last leases of these messages do not count.
     Unleased(Ranges),
 }
 
@@ -65,17 +64,17 @@ pub enum Step {
     Redriven(Key),
     /// It is tracked, and waits until that time at least. One that was parked with its state gets that back instead.
     Kept(Timestamp, Key),
-    /// It was cancelled by its offset, and stays so after a reset. From cluster level 5.
+    /// It was cancelled by its offset, and stays so after a reset.
     Cancelled,
-    /// The same while a consumer has it. It ends with that delivery. From cluster level 8.
+    /// The same while a consumer has it. It ends with that delivery.
     Interrupted,
-    /// It waits, and only its offset is stored. From cluster level 5.
+    /// It waits, and only its offset is stored.
     Parked,
     /// A consumer has it, for so many milliseconds.
     Leased(u32),
     /// The consumer that has it keeps it for so many milliseconds more.
     Renewed(u32),
-    /// That delivery ends so many milliseconds after its start at the latest. From cluster level 9.
+    /// That delivery ends so many milliseconds after its start at the latest.
     Limited(NonZeroU32),
     /// A transaction decides what becomes of it.
     Held,
@@ -83,13 +82,13 @@ pub enum Step {
     Released,
     /// It was given back for so many milliseconds. With the time of the wall clock at which they are over.
     Paused(u64, Timestamp),
-    /// The same, but the delivery does not count. With whether its key rests meanwhile. From cluster level 8.
+    /// The same, but the delivery does not count. With whether its key rests meanwhile.
     Snoozed(u64, Timestamp, bool),
     /// A consumer has accepted it. Below cluster level 7, this also stands for [`Ended`](Self::Ended).
     Accepted,
-    /// The same with a result. From cluster level 9.
+    /// The same with a result.
     Completed,
-    /// It is finished without a consumer: cancelled, excluded or replaced. From cluster level 7.
+    /// It is finished without a consumer: cancelled, excluded or replaced.
     Ended(Outcome),
     /// It is not delivered again.
     Died(Cause),
@@ -97,7 +96,7 @@ pub enum Step {
     Buried,
     /// The log no longer has it.
     Expired,
-    /// Its history has this too. From cluster level 9.
+    /// Its history has this too.
     Noted(Box<Note>),
 }
 

@@ -6,5 +6,6 @@ pub(super) mod change;
 mod invariants;
 pub(super) mod partition;
 pub(super) mod queue;
+mod starts;
 pub(super) mod takeover;
 pub(super) mod transition;

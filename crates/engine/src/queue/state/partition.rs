@@ -62,31 +62,29 @@ pub(crate) struct SharePartition {
     /// With `latest_per_key`, the open messages that are redriven dead letters.
     #[serde(rename = "v", default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) redriven: BTreeSet<u64>,
-    /// From cluster level 5.
     #[serde(rename = "c", default, skip_serializing_if = "Cancelled::is_empty")]
     pub(crate) cancelled: Cancelled,
-    /// From cluster level 5.
     #[serde(rename = "p", default, skip_serializing_if = "Parked::is_empty")]
     pub(crate) parked: Parked,
-    /// Of those parked messages whose state the log does not tell. From cluster level 6.
+    /// Of those parked messages whose state the log does not tell.
     #[serde(rename = "s", default, skip_serializing_if = "States::is_empty")]
     pub(crate) states: States,
-    /// From cluster level 6.
     #[serde(rename = "n", default, skip_serializing_if = "Notes::is_empty")]
     pub(crate) notes: Notes,
-    /// From cluster level 6.
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub(crate) outcomes: Option<Outcomes>,
-    /// In the order of their offsets, which is also that of their generations. From cluster level 7.
+    /// In the order of their offsets, which is also that of their generations.
     #[serde(rename = "y", default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) replays: Vec<Replay>,
-    /// Where messages from before the queue was fair may lack their keys. It is not empty. From cluster level 8.
+    /// The offsets from which tokens have the generation of a start, with that generation. Both rise. From cluster level 10.
+    #[serde(rename = "st", default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) starts: Vec<(u64, u64)>,
+    /// Where messages from before the queue was fair may lack their keys. It is not empty.
     #[serde(rename = "k", default, skip_serializing_if = "Option::is_none")]
     pub(crate) unread_keys: Option<Range<u64>>,
-    /// Open messages that were cancelled while they were in flight. They are not delivered again. From cluster level 8.
+    /// Open messages that were cancelled while they were in flight. They are not delivered again.
     #[serde(rename = "i", default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) interrupted: BTreeSet<u64>,
-    /// From cluster level 9.
     #[serde(rename = "h", default, skip_serializing_if = "History::is_empty")]
     pub(crate) history: History,
     #[serde(skip)]
@@ -165,7 +163,7 @@ pub(crate) enum Stage {
         /// What a new coordinator grants: at least what is left of the lock.
         #[serde(rename = "m")]
         lock_ms: u32,
-        /// How long after `since` the delivery ends at the latest. From cluster level 9.
+        /// How long after `since` the delivery ends at the latest.
         #[serde(rename = "o", default, skip_serializing_if = "Option::is_none")]
         timeout_ms: Option<NonZeroU32>,
         #[serde(skip)]
@@ -247,7 +245,7 @@ pub(crate) struct Dying {
     /// That of the partition when it died: a reset that leaves it behind does not change its token.
     #[serde(rename = "g", default)]
     pub(crate) generation: u64,
-    /// For its letter, because the history may forget the job's times first. From cluster level 9.
+    /// For its letter, because the history may forget the job's times first.
     #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
     pub(crate) lapse: Option<Lapse>,
 }
@@ -270,6 +268,7 @@ impl SharePartition {
             notes: Notes::default(),
             outcomes: None,
             replays: Vec::new(),
+            starts: Vec::new(),
             unread_keys: None,
             interrupted: BTreeSet::new(),
             history: History::default(),
@@ -300,6 +299,7 @@ impl SharePartition {
             notes: self.notes.clone(),
             outcomes: self.outcomes.clone(),
             replays: self.replays.clone(),
+            starts: self.starts.clone(),
             unread_keys: self.unread_keys.clone(),
             interrupted: self.interrupted.clone(),
             history: self.history.clone(),

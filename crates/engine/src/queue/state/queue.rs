@@ -18,8 +18,8 @@ use crate::queue::state::change::Moves;
 use crate::queue::state::partition::SharePartition;
 use crate::queue::state::transition::PartitionEditor;
 use crate::queue::{
-    Cause, Change, Exits, MessageId, Moment, Outcome, Position, Prepared, Refusal, Settings, Slot,
-    Step,
+    Cause, Change, Exits, MessageId, Moment, Outcome, Position, Prepared, QueueConfig, Refusal,
+    Settings, Slot, Step,
 };
 
 /// Longest time between two looks at the wall clock while messages are scheduled by it.
@@ -40,46 +40,46 @@ pub struct Queue {
     /// Whether a newer record replaces its key's message.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) latest_per_key: bool,
-    /// From cluster level 5.
     #[serde(default, skip_serializing_if = "Exits::is_empty")]
     pub(crate) exits: Exits,
-    /// The secret in the key hashes of `latest_per_key`. From cluster level 5.
+    /// The secret in the key hashes of `latest_per_key`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) salt: Option<[u8; 16]>,
-    /// With `latest_per_key`, whether only records that passed a filter become messages. From cluster level 5.
+    /// With `latest_per_key`, whether only records that passed a filter become messages.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_filtered: bool,
-    /// Whether a message outlives its last lock until the next acquire. From cluster level 5.
+    /// Whether a message outlives its last lock until the next acquire.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) spares_overdue: bool,
-    /// From cluster level 6.
     #[serde(default, skip_serializing_if = "Detached::is_empty")]
     pub(crate) detached: Detached,
-    /// Whether its partitions remember outcomes. From cluster level 6.
+    /// Whether its partitions remember outcomes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) keeps_outcomes: bool,
-    /// Whether it stores [`Step::Ended`]. From cluster level 7.
+    /// Whether it stores [`Step::Ended`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) stores_reasons: bool,
-    /// From cluster level 7, as is the pause.
     #[serde(default, skip_serializing_if = "Fairness::is_off")]
     pub(crate) fairness: Fairness,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_paused: bool,
-    /// From cluster level 8.
     #[serde(default, skip_serializing_if = "RateLog::is_empty")]
     pub(crate) rate_log: RateLog,
-    /// The topics whose messages go first. From cluster level 8.
+    /// The topics whose messages go first.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) urgent: BTreeSet<TopicName>,
-    /// From cluster level 9, as is the deletion.
     #[serde(default, skip_serializing_if = "Former::is_empty")]
     pub(crate) former: Former,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) deleted_at: Option<Timestamp>,
-    /// Whether it stores [`Step::Noted`] for deaths, cancellations and renewals. From cluster level 9.
+    /// Whether it stores [`Step::Noted`] for deaths, cancellations and renewals.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) keeps_history: bool,
+    /// From cluster level 10, as is the configuration of a deleted queue.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_provisional: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) former_config: Option<Box<QueueConfig>>,
     #[serde(skip)]
     pub(crate) agenda: Agenda,
 }
@@ -134,6 +134,8 @@ impl Queue {
             former: Former::default(),
             deleted_at: None,
             keeps_history: false,
+            is_provisional: false,
+            former_config: None,
             agenda: Agenda::default(),
         }
     }
@@ -152,6 +154,7 @@ impl Queue {
             rate_log: self.rate_log.clone(),
             urgent: self.urgent.clone(),
             former: self.former.clone(),
+            former_config: self.former_config.clone(),
             agenda: Agenda::default(),
             ..*self
         }
@@ -303,6 +306,7 @@ impl Queue {
     /// Takes in a change: the fold. One that does not fit the state is passed over.
     pub fn apply(&mut self, change: &Change, now: u64) {
         let now = Moment(now);
+        self.is_provisional &= matches!(change, Change::Followed(..) | Change::Unfollowed(_));
         match change {
             Change::Moved(moves) => return self.move_all(moves, now),
             Change::Prepared(id, prepared) => return self.hold(*id, prepared, now),
@@ -668,7 +672,6 @@ impl Queue {
             undecided: std::mem::take(&mut self.agenda.undecided),
             claim: self.agenda.claim.take(),
             errors: std::mem::take(&mut self.agenda.errors),
-            level: self.agenda.level,
             lapsed: std::mem::take(&mut self.agenda.lapsed),
             checkpoint: self.agenda.checkpoint,
             resumed_at: self.agenda.resumed_at,

@@ -66,7 +66,7 @@ fn a_queue_that_is_taken_over_beyond_the_budget_still_delivers() {
     assert_eq!(bed.taken(1), []);
     bed.fail_over();
     let budget = limited(0);
-    bed.queue.allow_parking(&budget, LEVEL);
+    bed.queue.allow_parking(&budget);
     assert_eq!(budget.used(), 100 * TRACKED);
     bed.logs[0].fill(9);
     assert_eq!(drain(&mut bed).len(), 9);
@@ -124,7 +124,7 @@ fn retries_beyond_what_a_queue_tracks_block_nothing_at_the_real_thresholds() {
         let mut queue: Queue =
             serde_json::from_str(&serde_json::to_string(&queue).unwrap()).unwrap();
         queue.resume(100_000, Timestamp(NOON.0 + 100_000));
-        queue.allow_parking(&ParkingBudget::of(plan(limit).unwrap()), LEVEL);
+        queue.allow_parking(&ParkingBudget::of(plan(limit).unwrap()));
         assert_eq!(deliver(&mut queue, 1, &Action::Accept, 100_000), [1]);
         let attempts = deliver(&mut queue, 0, &Action::Accept, 4_000_000);
         assert!(attempts == vec![2; RETRIES as usize], "{}", attempts.len());

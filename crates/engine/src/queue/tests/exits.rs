@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn at(offset: u64) -> Position {
+pub(super) fn at(offset: u64) -> Position {
     Position {
         topic: TOPIC,
         partition: P0,
@@ -52,8 +52,8 @@ fn a_rejection_in_an_unsettled_transaction_is_an_uncopied_letter() {
 }
 
 #[test]
-fn retention_always_keeps_uncopied_letters() {
-    for (keep_unfinished, now) in [(false, 0), (true, 30 * 24 * 3_600_000)] {
+fn retention_and_compaction_always_keep_uncopied_letters() {
+    for (keep_unfinished, first) in [(false, 1), (true, 0)] {
         let mut bed = Bed::with(
             Settings {
                 keep_unfinished,
@@ -63,7 +63,8 @@ fn retention_always_keeps_uncopied_letters() {
         );
         let token = bed.take(2)[1].token;
         bed.say(token, reject("no")).unwrap();
-        assert_eq!(bed.queue.needed(now), [at(1)]);
+        assert_eq!(bed.queue.needed(), [at(first)]);
+        assert_eq!(bed.queue.needed_by_compaction(), [at(first)]);
     }
 }
 

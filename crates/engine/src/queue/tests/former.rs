@@ -14,7 +14,7 @@ fn at(offset: u64) -> Position {
 /// waits for a retry.
 fn mixed() -> (Bed, Vec<Lease>) {
     let mut bed = Bed::with(settings(), 8);
-    bed.queue = bed.queue.clone().with_outcomes(LEVEL);
+    bed.queue = bed.queue.clone().with_outcomes();
     bed.shadow = bed.queue.stored();
     let leases = bed.take(5);
     bed.say(leases[0].token, Action::Accept).unwrap();
@@ -97,7 +97,7 @@ fn the_heir_of_a_deleted_queue_starts_over_only_with_a_reset() {
     let former = endings(|at| bed.queue.former_job_status(at, 0, NOON));
     assert_eq!(former, ENDINGS);
     let heir = Queue::new(0, settings(), &BTreeMap::new(), &[]).unwrap();
-    let mut heir = heir.with_outcomes(LEVEL);
+    let mut heir = heir.with_outcomes();
     heir.inherit(&bed.queue);
     bed.load(&heir);
     bed.add_topic(0);

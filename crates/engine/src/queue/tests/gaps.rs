@@ -99,7 +99,7 @@ fn messages_may_be_removed_at_every_stage() {
 #[test]
 fn a_read_across_a_parked_message_leaves_it_to_the_consumer_that_has_got_it_since() {
     let mut bed = Bed::new(settings(), 1);
-    bed.queue.allow_parking(&parking::budget(1_000, 1), LEVEL);
+    bed.queue.allow_parking(&parking::budget(1_000, 1));
     let wall = bed.wall;
     let hours = |count: i64| Timestamp(wall.0 + count * 3_600_000);
     let append = |bed: &mut Bed, due| {

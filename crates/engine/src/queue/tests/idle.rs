@@ -1,18 +1,7 @@
-//! The week for which an idle queue keeps its messages.
+//! Queues without a consumer, and what retention and compaction keep for a queue.
 
+use super::exits::at;
 use super::*;
-
-#[test]
-fn the_reported_time_ends_with_the_protection_and_a_consumer_restarts_both() {
-    let mut queue = Bed::new(settings(), 1).queue;
-    let week = 7 * 24 * 3_600_000;
-    let at = |queue: &Queue, now| (queue.kept_for(now), queue.needed(now).len());
-    queue.note_consumer(0);
-    assert_eq!(at(&queue, week - 1), (Some(1), 1));
-    assert_eq!(at(&queue, week + 1), (Some(0), 0));
-    queue.note_consumer(week + 1);
-    assert_eq!(at(&queue, week + 1), (Some(week), 1));
-}
 
 #[test]
 fn a_consumer_that_gets_nothing_still_polls_the_queue() {
@@ -24,11 +13,28 @@ fn a_consumer_that_gets_nothing_still_polls_the_queue() {
 }
 
 #[test]
-fn a_paused_queue_keeps_its_messages_for_longer_than_a_week() {
-    let mut queue = Bed::new(settings(), 1).queue;
-    let year = 365 * 24 * 3_600_000;
-    queue.set_paused(true);
-    assert_eq!((queue.kept_for(year), queue.needed(year).len()), (None, 1));
-    queue.settings.keep_unfinished = false;
-    assert!(queue.needed(year).is_empty());
+fn an_idle_queue_needs_its_messages_until_it_gives_them_up() {
+    let mut bed = Bed::with(settings(), 2);
+    let token = bed.take(1)[0].token;
+    bed.say(token, Action::Accept).unwrap();
+    bed.pass(365 * 24 * 3_600_000);
+    let needs = |queue: &Queue| [queue.needed(), queue.needed_by_compaction()];
+    assert_eq!(needs(&bed.queue), [[at(1)], [at(1)]]);
+    bed.queue.settings.keep_unfinished = false;
+    assert_eq!(needs(&bed.queue), [[], []]);
+}
+
+#[test]
+fn with_latest_per_key_compaction_spares_only_messages_in_flight() {
+    let mut bed = Bed::with(settings(), 3);
+    let leases = bed.take(2);
+    bed.queue.latest_per_key = true;
+    assert_eq!(bed.queue.needed_by_compaction(), [at(0)]);
+    bed.queue.latest_per_key = false;
+    for lease in leases {
+        bed.say(lease.token, Action::Accept).unwrap();
+    }
+    bed.queue.latest_per_key = true;
+    assert_eq!(bed.queue.needed_by_compaction(), []);
+    assert_eq!(bed.queue.needed(), [at(2)]);
 }

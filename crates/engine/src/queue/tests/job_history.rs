@@ -9,9 +9,9 @@ use super::*;
 fn bed(messages: u64) -> Bed {
     let mut bed = Bed::with(settings(), messages);
     for queue in [&mut bed.queue, &mut bed.shadow] {
-        assert!(queue.keep_outcomes(LEVEL) && queue.keep_history());
+        assert!(queue.keep_outcomes() && queue.keep_history());
     }
-    bed.queue.allow_parking(&budget(1_000_000, 100_000), LEVEL);
+    bed.queue.allow_parking(&budget(1_000_000, 100_000));
     bed
 }
 
@@ -59,7 +59,7 @@ fn only_a_new_timeout_or_a_failover_moves_a_deadline() {
         Some(Loss::TimedOut)
     );
 
-    bed.queue.allow_parking(&budget(1_000, 100), LEVEL);
+    bed.queue.allow_parking(&budget(1_000, 100));
     bed.run_for(1_000);
     let (next, started) = (bed.take(1)[0], bed.wall);
     bed.run_for(20_000);
@@ -146,6 +146,33 @@ fn the_stack_traces_of_a_queue_are_bounded_and_the_errors_stay() {
 }
 
 #[test]
+fn rejections_wait_until_their_stack_traces_have_room_or_they_can_wait_no_longer() {
+    let mut bed = bed(400);
+    let rejections = Vec::from_iter(bed.take(400).iter().map(|it| crate::queue::Rejection {
+        token: it.token,
+        reason: "no".into(),
+        stack: "x".repeat(8192),
+    }));
+    let reject = |bed: &mut Bed, from: usize, waited_ms: u64| {
+        let (results, changes) =
+            (bed.queue).reject(&rejections[from..], waited_ms, bed.now, bed.wall);
+        bed.write(changes);
+        assert!(results.iter().all(Result::is_ok));
+        let applied = rejections[from..][..results.len()].iter();
+        let traced = applied.filter(|it| bed.shadow.stack_of_letter(it.token).is_some());
+        (results.len(), traced.count())
+    };
+    assert_eq!(reject(&mut bed, 0, 0), (126, 126));
+    assert_eq!(reject(&mut bed, 126, 5_000), (0, 0));
+    let copied = Vec::from_iter(rejections[..126].iter().map(|it| it.token));
+    let changes = bed.queue.buried(&copied, bed.now);
+    bed.write(changes);
+    assert_eq!(reject(&mut bed, 126, 5_000), (126, 126));
+    bed.queue.note_copy(Some("the topic is full".into()));
+    assert_eq!(reject(&mut bed, 252, 5_000), (148, 0));
+}
+
+#[test]
 fn a_search_passes_a_billion_waiting_jobs_in_one_step() {
     let mut bed = bed(5);
     let leases = bed.take(5);
@@ -170,7 +197,11 @@ fn a_search_passes_a_billion_waiting_jobs_in_one_step() {
         );
         assert_eq!(
             bed.queue.find_jobs(end, &[phase], 10, bed.now, bed.wall),
-            FoundJobs { jobs, before }
+            FoundJobs {
+                jobs,
+                before,
+                known_from: Offset::ZERO
+            }
         );
     }
 }

@@ -121,7 +121,7 @@ fn a_job_that_is_snoozed_without_a_delay_keeps_its_turn_a_few_times() {
 #[test]
 fn a_job_whose_last_lock_expires_does_not_die_of_an_earlier_error() {
     let mut bed = Bed::with(settings(), 1);
-    bed.queue.allow_parking(&budget(1_000, 100), LEVEL);
+    bed.queue.allow_parking(&budget(1_000, 100));
     for _ in 0..2 {
         let lease = bed.take(1)[0];
         bed.queue
@@ -224,7 +224,7 @@ fn the_limits_of_a_queue_hold_across_keys_and_partitions_and_for_a_late_renewal(
 fn the_latest_errors_are_remembered_until_their_jobs_end() {
     shrink([("last_errors", 2)]);
     let mut bed = Bed::with(settings(), 3);
-    bed.queue.allow_parking(&budget(1_000, 100), LEVEL);
+    bed.queue.allow_parking(&budget(1_000, 100));
     let leases = bed.take(3);
     for lease in &leases {
         bed.queue.note_failure(
@@ -266,7 +266,7 @@ fn assert_urgent_jobs_go_first(latest_per_key: bool, backlog: u64, urgent_jobs: 
     };
     let queue = Queue::new(1, settings, &topics, &[]).unwrap();
     let mut queue = queue.with_latest_per_key(latest_per_key);
-    queue.allow_parking(&budget(64, 4), LEVEL);
+    queue.allow_parking(&budget(64, 4));
     queue.set_fairness(Fairness {
         has_urgent: true,
         ..overall(1, 0)

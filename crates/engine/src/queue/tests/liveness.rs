@@ -37,7 +37,7 @@ fn queue(rng: &mut Rng) -> Bed {
             ("unpark_batch", 1),
             ("unpark_run", 1),
         ]);
-        bed.queue.allow_parking(&parking::budget(1_000, 1), LEVEL);
+        bed.queue.allow_parking(&parking::budget(1_000, 1));
     }
     bed
 }

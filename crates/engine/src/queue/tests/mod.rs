@@ -27,6 +27,7 @@ mod reports;
 mod router;
 mod runs;
 mod sim;
+mod starts;
 mod statuses;
 mod takeover;
 mod thresholds;
@@ -46,8 +47,6 @@ const TOPIC: TopicId = TopicId(Uuid::from_u128(1));
 const P0: Partition = Partition(0);
 const P1: Partition = Partition(1);
 const YEAR_MS: i64 = 365 * 24 * 3_600_000;
-/// The cluster level.
-const LEVEL: u32 = 8;
 /// What the wall clock says unless a test is about it.
 const NOON: Timestamp = Timestamp(1_700_000_000_000);
 

@@ -18,7 +18,7 @@ pub(super) fn bed(key_ordered: bool, latest_per_key: bool, budget: &ParkingBudge
     let mut bed = Bed::new(settings, 1);
     bed.queue = bed.queue.with_latest_per_key(latest_per_key);
     bed.shadow = bed.queue.clone();
-    bed.queue.allow_parking(budget, LEVEL);
+    bed.queue.allow_parking(budget);
     bed
 }
 
@@ -155,7 +155,7 @@ fn a_full_queue_delivers_again_as_soon_as_it_can_park() {
         bed.logs[0].append(Some(99), None);
         assert_eq!((drain(&mut bed), bed.queue.is_full()), (vec![], true));
         bed.fail_over();
-        bed.queue.allow_parking(&budget(1_000, 2), LEVEL);
+        bed.queue.allow_parking(&budget(1_000, 2));
         assert_eq!((drain(&mut bed), bed.queue.is_full()), (vec![20], false));
         bed.fail_over();
         bed.pass(59_999);

@@ -23,9 +23,9 @@ fn pending((key_ordered, latest_per_key): (bool, bool), due: impl Fn(u64) -> u64
     bed
 }
 
-fn fail_over(bed: &mut Bed, level: u32) {
+fn fail_over(bed: &mut Bed) {
     bed.fail_over();
-    bed.queue.allow_parking(&budget(1_000_000, 10), level);
+    bed.queue.allow_parking(&budget(1_000_000, 10));
     bed.indexed = 0;
 }
 
@@ -43,7 +43,7 @@ fn a_message_that_is_due_soon_needs_no_index_although_every_block_has_an_earlier
             12_400 => 60_000,
             _ => DAY_MS + offset * 7_919 % DAY_MS,
         });
-        fail_over(&mut bed, LEVEL);
+        fail_over(&mut bed);
         bed.pass(60_000);
         assert_eq!(next(&mut bed), (12_400, 1), "{mode:?}");
     }
@@ -57,7 +57,7 @@ fn the_block_that_falls_due_first_is_read_first() {
             12_400 => DAY_MS,
             _ => 30 * DAY_MS,
         });
-        fail_over(&mut bed, LEVEL);
+        fail_over(&mut bed);
         bed.pass(DAY_MS);
         // One read finds it, and the next goes with its delivery.
         assert_eq!(
@@ -72,7 +72,7 @@ fn a_newer_record_is_delivered_at_once_and_replaces_a_parked_message_across_fail
     shrink([("scan_messages", 1_000)]);
     for key_ordered in [false, true] {
         let mut bed = pending((key_ordered, true), |_| DAY_MS);
-        fail_over(&mut bed, LEVEL);
+        fail_over(&mut bed);
         let [replaced, cancelled, renewed] = [12_400, 12_401, 12_402];
         bed.logs[0].append(Some(replaced + 1), None);
         let tombstone = bed.logs[0].append(Some(cancelled + 1), None);
@@ -82,7 +82,7 @@ fn a_newer_record_is_delivered_at_once_and_replaces_a_parked_message_across_fail
         assert!(bed.queue.is_rebuilding());
         assert!(!bed.queue.is_scanning());
 
-        fail_over(&mut bed, LEVEL);
+        fail_over(&mut bed);
         assert_eq!(bed.taken(1), []);
         assert_eq!(bed.counts()["delayed"], PENDING - 2);
         assert_eq!(bed.queue.exits().replaced, 3);
@@ -92,16 +92,14 @@ fn a_newer_record_is_delivered_at_once_and_replaces_a_parked_message_across_fail
 }
 
 #[test]
-fn scans_wait_for_the_index_below_level_6_beyond_their_notes_and_for_a_redriven_copy() {
-    for (level, noted_keys, kind) in [
-        (5, 9, CandidateKind::Message(None)),
-        (LEVEL, 1, CandidateKind::Message(None)),
-        (LEVEL, 9, CandidateKind::Redriven),
+fn scans_wait_for_the_index_beyond_their_notes_and_for_a_redriven_copy() {
+    for (noted_keys, kind) in [
+        (1, CandidateKind::Message(None)),
+        (9, CandidateKind::Redriven),
     ] {
         shrink([("noted_keys", noted_keys)]);
         let mut bed = pending((false, true), |_| DAY_MS);
-        fail_over(&mut bed, level);
-        bed.written.clear();
+        fail_over(&mut bed);
         bed.logs[0].append(Some(PENDING + 1), None);
         let last = bed.logs[0].append(Some(PENDING), None);
         bed.logs[0].messages.get_mut(&last).unwrap().kind = kind;
@@ -110,8 +108,6 @@ fn scans_wait_for_the_index_below_level_6_beyond_their_notes_and_for_a_redriven_
         // The copy is older than the parked message of its key.
         let rest = (kind != CandidateKind::Redriven).then_some(last);
         assert_eq!(drain(&mut bed), Vec::from_iter(rest));
-        let is_new = |it: &Change| matches!(it, Change::Parking(..));
-        assert!(level == LEVEL || !bed.written.iter().any(is_new));
     }
 }
 
@@ -119,7 +115,7 @@ fn scans_wait_for_the_index_below_level_6_beyond_their_notes_and_for_a_redriven_
 fn a_truncation_revives_no_replaced_message_and_lets_no_lost_record_replace_a_new_one() {
     shrink([("scan_messages", 1_000)]);
     let mut bed = pending((false, true), |_| DAY_MS);
-    fail_over(&mut bed, LEVEL);
+    fail_over(&mut bed);
     let key = Some(12_400 + 1);
     bed.logs[0].append(None, None);
     bed.logs[0].append(key, after(DAY_MS));
@@ -139,7 +135,7 @@ fn a_truncation_revives_no_replaced_message_and_lets_no_lost_record_replace_a_ne
     assert_eq!(next(&mut bed).0, PENDING + 1);
     assert!(bed.queue.is_rebuilding());
 
-    fail_over(&mut bed, LEVEL);
+    fail_over(&mut bed);
     assert_eq!(bed.taken(1), []);
     assert_eq!(bed.counts()["delayed"], PENDING);
     bed.pass(DAY_MS / 2);
@@ -147,21 +143,17 @@ fn a_truncation_revives_no_replaced_message_and_lets_no_lost_record_replace_a_ne
 }
 
 #[test]
-fn the_due_times_of_an_index_from_level_5_are_noted_within_their_limit() {
+fn the_due_times_of_an_index_are_noted_within_their_limit() {
     shrink([("noted_blocks", 2)]);
     let mut bed = Bed::new(settings(), 1);
-    bed.queue.allow_parking(&budget(1_000_000, 10), 5);
+    bed.queue.allow_parking(&budget(1_000_000, 10));
     for _ in 0..PENDING {
         bed.logs[0].append(None, after(DAY_MS));
     }
-    let notes = |bed: &mut Bed| {
-        assert_eq!(bed.taken(1), []);
-        durable(&bed.queue)["topics"]["0"]["shares"][0]["n"].take()
-    };
-    assert_eq!(notes(&mut bed), Value::Null);
-    bed.queue.allow_parking(&budget(1_000_000, 10), LEVEL);
+    assert_eq!([bed.taken(1), bed.taken(1)], [[], []]);
+    let notes = durable(&bed.queue)["topics"]["0"]["shares"][0]["n"].take();
     let due = after(DAY_MS);
-    assert_eq!(notes(&mut bed), json!({"e": {"0": due, "1": due}}));
+    assert_eq!(notes, json!({"e": {"0": due, "1": due}}));
 }
 
 #[test]
@@ -171,7 +163,7 @@ fn an_ordered_queue_delivers_a_new_key_at_once_and_holds_back_a_parked_one() {
         12_400 => DAY_MS,
         _ => 2 * DAY_MS,
     });
-    fail_over(&mut bed, LEVEL);
+    fail_over(&mut bed);
     let behind = bed.logs[0].append(Some(12_400 + 1), None);
     let new = bed.logs[0].append(Some(PENDING + 1), None);
     assert_eq!(

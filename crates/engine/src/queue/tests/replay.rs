@@ -94,7 +94,7 @@ fn take_tokens(bed: &mut Bed) -> Vec<Token> {
 fn a_replay_keeps_earlier_tokens_and_reports_its_progress_also_after_a_failover() {
     use ReplayProgress::{Pending, Sent};
     let mut bed = Bed::with(settings(), 3);
-    bed.queue.keep_outcomes(7);
+    bed.queue.keep_outcomes();
     bed.shadow = bed.queue.stored();
     let before = take_tokens(&mut bed);
     replay(&mut bed, 1, 3);

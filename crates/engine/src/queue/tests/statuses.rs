@@ -1,6 +1,7 @@
 //! What a queue tells of single messages.
 
 use super::*;
+use crate::queue::endings::outcomes::Outcomes;
 use Outcome::{Accepted, Cancelled, Dead, Excluded, Expired, Replaced, Skipped};
 use Status::{AcceptedOrExcluded, Dying, Ended, Forgotten, InFlight, Retrying, Undelivered};
 
@@ -8,7 +9,7 @@ fn remembering(mut bed: Bed, latest_per_key: bool) -> Bed {
     bed.queue = bed
         .queue
         .with_latest_per_key(latest_per_key)
-        .with_outcomes(LEVEL);
+        .with_outcomes();
     bed.shadow = bed.queue.clone();
     bed
 }
@@ -123,7 +124,7 @@ fn a_message_whose_end_is_not_remembered_never_counts_as_accepted() {
     let mut bed = Bed::with(settings(), 2 * bounds::outcomes() as u64 + 5);
     let first = bed.take(1)[0].token;
     bed.say(first, Action::Accept).unwrap();
-    assert!(bed.queue.keep_outcomes(LEVEL) && !bed.queue.keep_outcomes(LEVEL));
+    assert!(bed.queue.keep_outcomes() && !bed.queue.keep_outcomes());
     bed.shadow = bed.queue.stored();
     assert_eq!(statuses(&bed)[..2], [Forgotten, Undelivered(None)]);
     assert_eq!(bed.queue.outcome_bytes(), 0);
@@ -183,7 +184,11 @@ fn a_checkpoint_after_more_partitions_forgets_the_same_outcomes_as_its_fold() {
 #[test]
 fn only_a_message_that_cannot_have_been_excluded_counts_as_accepted() {
     let mut bed = Bed::with(settings(), 300);
-    bed.queue = bed.queue.with_outcomes(6);
+    // A queue that was stored at level 6 has outcomes, but no reasons.
+    bed.queue.keeps_outcomes = true;
+    for share in bed.queue.topics.values_mut().flat_map(|it| &mut it.shares) {
+        share.outcomes = Some(Outcomes::starting_at(0, false));
+    }
     bed.shadow = bed.queue.stored();
     let exclude_and_accept = |bed: &mut Bed| {
         let leases = bed.take(2);
@@ -194,7 +199,7 @@ fn only_a_message_that_cannot_have_been_excluded_counts_as_accepted() {
         stored
     };
     assert_eq!(exclude_and_accept(&mut bed), "accepted");
-    assert!(bed.queue.keep_outcomes(7));
+    assert!(bed.queue.keep_outcomes());
     bed.shadow = bed.queue.stored();
     assert_eq!(exclude_and_accept(&mut bed), json!({"ended": "excluded"}));
     bed.fail_over();
@@ -207,6 +212,6 @@ fn only_a_message_that_cannot_have_been_excluded_counts_as_accepted() {
         [&statuses(&bed)[2..4], &statuses(&bed)[298..]],
         [unsure, sure]
     );
-    let for_level_6 = json!([AcceptedOrExcluded, Ended(Cancelled)]);
-    assert_eq!(for_level_6, json!(["Accepted", "Cancelled"]));
+    let sent = json!([AcceptedOrExcluded, Ended(Cancelled)]);
+    assert_eq!(sent, json!(["Accepted", "Cancelled"]));
 }

@@ -10,7 +10,8 @@ use crate::admin::memory::shown_users;
 use pilgrimage_api::v1::NodeMemory;
 use pilgrimage_core::telemetry::{
     BUDGET_SHORTAGES, BUDGET_SIZE, BUDGET_USED, BUDGET_USER_USED, DEDUPLICATION_WINDOW, DISK_FREE,
-    DISK_TOTAL, MEMORY_LIMIT, MEMORY_PRESSURE, MEMORY_RESIDENT, RESTORE_POINT_AGE,
+    DISK_TOTAL, HELD_BYTES, HELD_LIMIT, MEMORY_LIMIT, MEMORY_PRESSURE, MEMORY_RESIDENT,
+    RESTORE_POINT_AGE,
 };
 use pilgrimage_core::types::{BrokerId, Timestamp};
 
@@ -28,6 +29,9 @@ pub(super) async fn put(scrape: &mut Scrape, app: &AdmittedApp) {
     let is_measured = status.disk_total != 0;
     scrape.put_one(DISK_FREE, is_measured.then_some(status.disk_free));
     scrape.put_one(DISK_TOTAL, is_measured.then_some(status.disk_total));
+    let held = app.admin.held();
+    scrape.put_one(HELD_BYTES, Some(held.bytes));
+    scrape.put_one(HELD_LIMIT, is_measured.then_some(held.limit));
     let age = app.object_storage.loss_window();
     scrape.put_one(
         RESTORE_POINT_AGE,

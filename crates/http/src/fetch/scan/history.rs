@@ -10,12 +10,10 @@ use super::merge::{Merge, Moves, Plan};
 use super::{STEP_BYTES, Scan, Sink, Step, weight};
 use crate::error::ApiError;
 use pilgrimage_broker::budget::Budget;
-use pilgrimage_broker::{Fetched, KeyWait, NextRead, RecordCursor};
+use pilgrimage_broker::{Fetched, KeyWait, LEADER_SKEW_MS, NextRead, RecordCursor};
 use pilgrimage_core::record::{Batch, BatchError};
 use pilgrimage_core::types::{FetchPosition, Offset, Timestamp};
 
-/// By how much the cluster time of two leaders is taken to differ.
-const SKEW_MS: u64 = 25;
 /// How long a new record waits for other partitions to confirm that they have no earlier one.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -99,11 +97,10 @@ impl Scan {
                 homes: homes
                     .map(|(home, since)| (home.0 as usize, since.0))
                     .collect(),
-                merges_batches: reader.merges_batches(&self.topic)?,
                 skew: if reader.has_one_leader(&self.topic)? {
                     0
                 } else {
-                    SKEW_MS
+                    LEADER_SKEW_MS
                 },
             };
             self.history.merge.grow(lanes);
@@ -140,8 +137,7 @@ impl Scan {
     /// The first record of a merged batch that was written after the next one of another lane.
     async fn end_of_turn(&self, lane: usize, batch: &Batch) -> Result<Option<Offset>, BatchError> {
         let History { merge, moves, .. } = &self.history;
-        let may_be_merged = moves.merges_batches && batch.header.may_be_merged();
-        let Some(other) = merge.heads().min().filter(|_| may_be_merged) else {
+        let Some(other) = merge.heads().min().filter(|_| batch.header.may_be_merged()) else {
             return Ok(None);
         };
         let mut cursor = self.open_cursor(batch.bytes().clone()).await;

@@ -12,8 +12,6 @@ pub(super) struct Moves {
     pub(super) homes: Vec<(usize, i64)>,
     /// By how much the clocks of the partitions may differ.
     pub(super) skew: u64,
-    /// Whether a rewritten batch counts as merged. Otherwise it is a copy with the true append time.
-    pub(super) merges_batches: bool,
 }
 
 impl Moves {
@@ -22,7 +20,7 @@ impl Moves {
     pub(super) fn stamp(&self, partition: usize, appended: i64, timestamp: Option<i64>) -> Stamp {
         let time = match timestamp {
             Some(own) if appended == 0 => own,
-            Some(own) if self.merges_batches => {
+            Some(own) => {
                 // A backdated record still comes after the move that brought its key here.
                 let first_stay = self.homes.iter().find(|home| home.0 == partition);
                 let since = first_stay
@@ -30,7 +28,7 @@ impl Moves {
                     .filter(|since| since.saturating_sub_unsigned(self.skew) <= appended);
                 own.max(since.unwrap_or(own)).min(appended)
             }
-            _ => appended,
+            None => appended,
         };
         let homes = self.homes.iter().enumerate();
         let stays = homes
@@ -151,11 +149,7 @@ mod tests {
     #[test]
     fn growth_settles_ties_skewed_clocks_and_merged_batches() {
         let homes = vec![(1, i64::MIN), (0, 1000), (1, 2000)];
-        let moves = Moves {
-            homes,
-            skew: 25,
-            merges_batches: true,
-        };
+        let moves = Moves { homes, skew: 25 };
         let written = [
             (1, 0, Some(500)),
             (2, 600, None),

@@ -2,19 +2,25 @@
 
 mod history;
 mod merge;
+mod reread;
+
+pub(crate) use reread::Counter;
 
 use bytes::Bytes;
 use tokio::sync::watch;
 
 use self::history::History;
-use super::position::{Cursor, From, Gap, Start};
+use super::position::{Cursor, From, Start};
 use crate::codec::decoded::{decode_portions, json_bytes};
 use crate::error::ApiError;
+use pilgrimage_api::v1::Gap;
 use pilgrimage_broker::{
     Admitted, FetchError, Fetched, KeyWait, NextRead, Portion, RecordCursor, report_corrupt,
 };
-use pilgrimage_core::record::{Batch, BatchError, RecordRef};
-use pilgrimage_core::types::{Code, FetchPosition, Offset, Partition, ReadReplica, TopicName};
+use pilgrimage_core::record::{Batch, BatchError, RecordRef, RedrivenCopy};
+use pilgrimage_core::types::{
+    Code, FetchPosition, Offset, Partition, ReadReplica, TopicName, limits,
+};
 use pilgrimage_render::Decoded;
 use pilgrimage_render::filter::Filter;
 
@@ -67,6 +73,9 @@ pub(crate) struct Scan {
     filter: Filter,
     decodes: bool,
     skips_trimmed: bool,
+    shows_redriven: bool,
+    /// The bytes of the redriven copies that it has skipped.
+    skipped_bytes: usize,
     history: History,
     left: Bounds,
     progress: watch::Receiver<u64>,
@@ -74,10 +83,14 @@ pub(crate) struct Scan {
     by_key: Option<KeyWait>,
     /// Why there may be more than the last step has found.
     open_end: Option<FetchError>,
+    /// While it reads a stretch again, the offset at which that ends for each cursor.
+    ends: Option<Vec<Offset>>,
 }
 
 /// Bytes that one step reads.
 const STEP_BYTES: usize = 256 * 1024;
+/// The records that one step of a search asks for, because few of them may match.
+const SEARCHED_RECORDS: usize = 1024;
 /// What one step may leave in its sink, about: a text may be six times as long as JSON.
 const SINK_BYTES: usize = 16 * 1024 * 1024;
 
@@ -151,17 +164,28 @@ impl Scan {
             filter,
             decodes: false,
             skips_trimmed: start.skips_trimmed,
+            shows_redriven: false,
+            skipped_bytes: 0,
             history: History::default(),
             left,
             progress,
             by_key: None,
             open_end: None,
+            ends: None,
         })
     }
 
     /// Has the filter and the sink see decoded records, if `decodes`.
     pub(crate) fn decoding(self, decodes: bool) -> Self {
         Self { decodes, ..self }
+    }
+
+    /// Has it deliver redriven copies too, if `shows_redriven`.
+    pub(crate) fn showing_redriven(self, shows_redriven: bool) -> Self {
+        Self {
+            shows_redriven,
+            ..self
+        }
     }
 
     /// If it `waits` and filters by key, lets it pass the new records of other keys without reading them. Call it after
@@ -235,9 +259,11 @@ impl Scan {
                 return Ok(Step::Went);
             }
             // Compaction may have removed the last records of the partition.
+            let must_go_on =
+                self.ends.is_some() && self.cursors[turn].at.offset < fetched.next.offset;
             self.advance(turn, fetched.next);
             // The event of a gap needs room, as a record does.
-            if held < sink.held() {
+            if must_go_on || held < sink.held() {
                 return Ok(Step::Went);
             }
         }
@@ -344,22 +370,29 @@ impl Scan {
             .min(STEP_BYTES)
     }
 
-    /// Reads at a cursor. None if the partition cannot tell whether it has more.
+    /// Reads at a cursor. None if the partition cannot tell whether it has more, or no more is wanted.
     async fn fetch(
         &mut self,
         turn: usize,
         bytes: usize,
         sink: &mut (impl Sink + Send),
     ) -> Result<Option<Fetched>, ApiError> {
+        if self.is_beyond_end(turn, self.cursors[turn].at.offset) {
+            return Ok(None);
+        }
         let key = self.filter.key().map(Bytes::copy_from_slice);
         let decodes = self.decodes_keys();
+        let records = match self.filter.is_open() && self.skipped_bytes == 0 {
+            true => self.left.records,
+            false => self.left.records.max(SEARCHED_RECORDS),
+        };
         loop {
             let cursor = &mut self.cursors[turn];
             let fetched = match &key {
                 Some(key) => {
                     Box::pin(cursor.source.fetch_key(cursor.at, bytes, key, decodes)).await
                 }
-                None => cursor.source.fetch_records(cursor.at, bytes).await,
+                None => cursor.source.fetch_part(cursor.at, bytes, records).await,
             };
             let may_skip = cursor.floating || self.skips_trimmed;
             match fetched {
@@ -421,7 +454,7 @@ impl Scan {
             offsets: cursor.at.offset..Offset(u64::MAX),
             batches: batches.slice(..batches.len() - rest.len()),
         };
-        let records = match self.filter.is_open() {
+        let records = match self.filter.is_open() && self.skipped_bytes == 0 {
             true => self.left.records,
             false => usize::MAX,
         };
@@ -444,7 +477,7 @@ impl Scan {
         while !batches.is_empty() && self.left.records != 0 && taken < STEP_BYTES {
             let partition = self.cursors[turn].source.partition();
             let batch = batches.next_batch().map_err(|it| self.corrupt(turn, it))?;
-            let bytes = weight(&batch);
+            let (bytes, bytes_left) = (weight(&batch), self.left.bytes);
             taken += bytes;
             self.left.bytes = self.left.bytes.saturating_sub(bytes);
             let unpacked = batch.decompress().map_err(|it| self.corrupt(turn, it))?;
@@ -469,7 +502,16 @@ impl Scan {
                     offset: Offset(record.offset.0 + 1),
                     epoch,
                 };
-                if self.filter.lets_through(&record, &decoded) {
+                let copy = RedrivenCopy::of(&batch.header, &record);
+                if !self.shows_redriven && copy.is_some_and(RedrivenCopy::is_skipped) {
+                    self.skipped_bytes = self.skipped_bytes.saturating_add(bytes);
+                    // An empty page would look like the end of the log.
+                    if self.skipped_bytes < limits::READ_BYTES_MAX {
+                        self.left.bytes = bytes_left;
+                    }
+                } else if !self.is_beyond_end(turn, record.offset)
+                    && self.filter.lets_through(&record, &decoded)
+                {
                     self.left.records -= 1;
                     let next = || position_of(&self.cursors, self.all_partitions);
                     sink.put(partition, &record, &decoded, &next);

@@ -6,8 +6,9 @@ use super::lines::Line;
 use crate::AdmittedApp;
 use crate::error::ApiError;
 use pilgrimage_api::v1::Addressed;
+use pilgrimage_broker::budget::DECODED_RECORD_BYTES;
 use pilgrimage_core::record::{Fingerprint, Format, Record};
-use pilgrimage_core::types::TopicName;
+use pilgrimage_core::types::{Code, TopicName};
 
 /// The least `max_record_bytes` that leaves room beside the key and the headers.
 const LEAST_RECORD_BYTES: usize = 1024;
@@ -15,6 +16,8 @@ const REASON_BYTES: usize = 1024;
 /// Bytes of records after which a bundle is full. It is more than the lines in front of a group's last one can take, and
 /// with one more record of any size it is still one batch.
 const BUNDLE_BYTES: usize = 8 * 1024 * 1024;
+/// The memory of a dead letter with its headers, apart from its line and its reason.
+pub(super) const LETTER_BYTES: usize = 3 * DECODED_RECORD_BYTES;
 const MORE: (&str, &str) = ("refused-more", "true");
 
 /// A line that its topic does not take.
@@ -22,7 +25,27 @@ pub(super) struct RefusedLine {
     /// Counted from 1.
     pub(super) number: u64,
     pub(super) line: Line,
-    pub(super) why: ApiError,
+    code: Code,
+    reason: Bytes,
+}
+
+impl RefusedLine {
+    /// Keeps as much of `why` as a dead letter has.
+    pub(super) fn new(number: u64, line: Line, why: ApiError, source: &TopicName) -> Self {
+        let why = why.in_topic(source.as_str());
+        let detail = why.problem().detail.as_bytes();
+        Self {
+            number,
+            line,
+            code: why.problem().code,
+            reason: Bytes::copy_from_slice(&detail[..cut(detail, REASON_BYTES)]),
+        }
+    }
+
+    /// What its line grows by as a dead letter.
+    pub(super) fn memory(&self) -> usize {
+        LETTER_BYTES + self.reason.len()
+    }
 }
 
 /// Dead letters that are appended together.
@@ -58,9 +81,13 @@ pub(super) fn bundles(
 ) -> Vec<Bundle> {
     let (mut full, mut bundle) = (Vec::new(), Bundle::default());
     let key = Bytes::copy_from_slice(source.as_str().as_bytes());
-    for RefusedLine { number, line, why } in refused {
-        let why = why.in_topic(source.as_str());
-        let (code, detail) = (why.problem().code, &why.problem().detail);
+    for RefusedLine {
+        number,
+        line,
+        code,
+        reason,
+    } in refused
+    {
         let (mut rest, mut from) = (line.text, line.from);
         loop {
             let mut record = Record::tombstone(key.clone())
@@ -72,8 +99,7 @@ pub(super) fn bundles(
             let part = rest.split_to(cut(&rest, record_bytes.saturating_sub(reserved)));
             record = match from {
                 0 => {
-                    let reason = &detail.as_bytes()[..cut(detail.as_bytes(), reason_bytes)];
-                    record.with_header("refused-reason", Bytes::copy_from_slice(reason))
+                    record.with_header("refused-reason", reason.slice(..cut(&reason, reason_bytes)))
                 }
                 _ => record.with_header("refused-from", from.to_string()),
             };

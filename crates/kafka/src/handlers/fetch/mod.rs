@@ -77,7 +77,6 @@ struct Cursor {
     records: u64,
     /// The leader epoch that the client knows.
     known_epoch: i32,
-    has_epochs: bool,
     takes_empty_batch: bool,
     /// The client's isolation level.
     reads_committed: bool,
@@ -394,7 +393,6 @@ impl Cursor {
         epochs::check(&partition, at.current_leader_epoch)?;
         Ok(Self {
             known_epoch: at.current_leader_epoch,
-            has_epochs: call.is_extended(),
             takes_empty_batch: EMPTY_BATCH_VERSION <= call.header.version,
             reads_committed,
             codecs,
@@ -486,7 +484,7 @@ impl Cursor {
             next,
             limit,
             needs_one,
-            last_epoch: fetched.next.epoch.filter(|_| self.has_epochs),
+            last_epoch: fetched.next.epoch,
             last_producer: last
                 .map(|it| it.producer)
                 .or(lacks_marker.then_some(0))

@@ -19,7 +19,7 @@ use pilgrimage_engine::queue::{KeyLimit, Position, Status};
 /// How long the limits of all consumers are looked up.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Returns the limit that each message waits for. From cluster level 7.
+/// Returns the limit that each message waits for.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindLimits(GroupName, Vec<Position>);
 

@@ -1,5 +1,5 @@
 //! Traces records: finds them, and asks each coordinator once what its groups and queues have done with them
-//! (PROTOCOL Q23). From cluster level 6.
+//! (PROTOCOL Q23).
 
 pub(crate) mod limits;
 mod search;
@@ -158,7 +158,7 @@ impl FindProgress {
 
 impl Consumers {
     /// The requested records, with their state in each group and queue that the caller `may` describe. The caller
-    /// must have checked the cluster level, and the right to read the topic.
+    /// must have checked the right to read the topic.
     #[boxed]
     pub async fn trace(
         &self,

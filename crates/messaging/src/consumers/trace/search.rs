@@ -8,7 +8,7 @@ use super::{FoundRecord, TraceTarget};
 use crate::consumers::Consumers;
 use crate::read::keys::all::{SearchBounds, Searched};
 use crate::{FetchError, From as Start};
-use pilgrimage_api::v1::{TraceSearch, TraceSearchFields, UnsearchedRecordsFields};
+use pilgrimage_api::v1::{TraceSearch, UnsearchedRecords};
 use pilgrimage_core::record::{Header, RedrivenCopy};
 use pilgrimage_core::types::{Offset, Partition, Timestamp};
 use pilgrimage_node::node::Topic;
@@ -71,15 +71,14 @@ impl Searches {
         };
         let unsearched = partial().map(|(partition, it)| {
             let before = it.map(|it| it.from.0);
-            UnsearchedRecordsFields { partition, before }.into()
+            UnsearchedRecords { partition, before }
         });
         let (since, unsearched) = (since.map(|it| it.0), unsearched.collect());
-        TraceSearchFields {
+        TraceSearch {
             since,
             unsearched,
             attempts_since: None,
         }
-        .into()
     }
 
     fn warnings(&self) -> Vec<String> {

@@ -27,7 +27,7 @@ pub(crate) enum Progress {
 pub(crate) struct QueueProgress {
     #[serde(rename = "fates")]
     pub(super) statuses: Vec<Status>,
-    /// When each record was last replayed. Empty if there was no replay, and below cluster level 7.
+    /// When each record was last replayed. Empty if there was no replay.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) replayed_at: Vec<Option<Timestamp>>,
     pub(super) key_ordered: bool,
@@ -245,7 +245,8 @@ mod tests {
         let state = |status, is_redriven: bool, is_compacted| {
             let mut record = Record::text("tea");
             if is_redriven {
-                record = RedrivenCopy::mark(&record, topic, &other, [Offset::ZERO]);
+                record = RedrivenCopy::mark(&record, topic, &other)
+                    .with_header("redriven-replaces", "0");
             }
             let (offset, timestamp) = (Offset(1), Timestamp(1));
             let found = FoundRecord {

@@ -43,7 +43,7 @@ impl Redrive<'_> {
         let Some(letter) = self.open(message.partition, &message.record).await? else {
             return Ok(false);
         };
-        let copy = self.copy_of(&letter, None, Vec::new()).await?;
+        let copy = self.copy_of(&letter, None).await?;
         let how = Produce {
             expected: Some(FORBIDS),
             once: Once::Key(letter.idempotency_key.clone()),

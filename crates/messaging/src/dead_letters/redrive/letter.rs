@@ -1,17 +1,29 @@
-//! Turns one dead letter back into its message, and appends the copy.
+//! Turns one dead letter back into its message, and makes the copy.
 
 use std::sync::Arc;
 
-use super::{Redrive, unavailable};
+use super::{Redrive, Sent, unavailable};
 use crate::dead_letters::headers::{FIRST, header, is_cut, is_letter_of, lineage_of, message_of};
 use crate::dead_letters::retry::Retries;
 use crate::enforcement::Checked;
-use crate::{DEAD_LETTER_HEADERS, FetchError, GroupError, RecordRefusal};
+use crate::write::validate::RecordLimit;
+use crate::{DEAD_LETTER_HEADERS, FetchError, GroupError, Once, Produce, RecordRefusal};
 use pilgrimage_core::record::{Lineage, Record, RedrivenCopy, StoredRecord, hash_key};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, Code, Offset, Partition, Timestamp, TopicName};
+use pilgrimage_core::types::{Code, Offset, Partition, Timestamp, TopicName};
 use pilgrimage_engine::queue::{Position, RetriedAs};
 use pilgrimage_node::node::{Topic, TopicError};
+
+/// How often a key is looked up if writes come between the lookup and the append.
+const ATTEMPTS: usize = 8;
+
+/// What a letter needs.
+pub(super) enum Plan {
+    /// No append, because its message was replaced or has been sent.
+    Settled(Sent),
+    /// The append of this copy. With a position, only if the key has no record from there on (PROTOCOL Q12).
+    Append(Checked, Option<(Partition, Offset)>),
+}
 
 /// A letter that is being redriven. Clients can write letters too, so what it says of its origin may be wrong.
 pub(super) struct Letter {
@@ -32,6 +44,30 @@ impl Letter {
         let refusal = RecordRefusal::LetterPending(self.name.clone(), why.into());
         refusal.at(0).into()
     }
+
+    /// What the refusal of its copy means for the letter.
+    pub(super) fn explain(&self, error: GroupError) -> GroupError {
+        match error.code() {
+            Code::IdempotencyKeyReuse => self.stays("a different record was redriven in its name within the last day; retry later, or discard it"),
+            Code::OutOfOrder => unavailable(&self.name, "was claimed by a move task; if that has failed, retry in two minutes"),
+            _ => error,
+        }
+    }
+
+    /// Its job with the copy, unless the message was replaced.
+    pub(super) fn retry(&self, sent: Sent) -> Option<(Position, RetriedAs)> {
+        let ((copy, _), (partition, offset)) = (sent?, self.origin?);
+        let job = Position {
+            topic: self.source.entry.id,
+            partition,
+            offset,
+        };
+        let retried = RetriedAs {
+            original: self.timestamp?,
+            copy: (copy.partition, copy.offset, copy.timestamp),
+        };
+        Some((job, retried))
+    }
 }
 
 fn idempotency_key(identity: &str) -> String {
@@ -42,36 +78,12 @@ fn idempotency_key(identity: &str) -> String {
 }
 
 impl Redrive<'_> {
-    /// Returns false if the letter is not this queue's, was redriven or deleted before, or its message was replaced.
-    pub(in crate::dead_letters) async fn send(
-        &self,
-        partition: Partition,
-        stored: StoredRecord,
-        retries: &mut Retries,
-    ) -> Result<bool, GroupError> {
-        if is_letter_of(self.queue, &stored) && self.has_left(partition, stored.offset).await? {
-            return Ok(false);
-        }
-        let Some(letter) = self.open(partition, &stored).await? else {
-            return Ok(false);
-        };
-        let sent = self.append_copy(&letter, retries).await;
-        let is_new = sent.map_err(|error| match error.code() {
-            Code::IdempotencyKeyReuse => letter.stays("a different record was redriven in its name within the last day; retry later, or discard it"),
-            Code::OutOfOrder => unavailable(partition, stored.offset, "was claimed by a move task; if that has failed, retry in two minutes"),
-            _ => error,
-        })?;
-        self.withdraw(partition, stored.offset).await?;
-        Ok(is_new)
-    }
-
     /// Sends a job again that has no letter, so this redrive is `from` the job's own topic.
     pub(in crate::dead_letters) async fn send_original(
         &self,
         (partition, original): (Partition, StoredRecord),
         generation: u64,
-        retries: &mut Retries,
-    ) -> Result<bool, GroupError> {
+    ) -> Result<Retries, GroupError> {
         if !(self.may_write)(self.from, original.record.size()) {
             return Err(TopicError::NotFound(self.from.clone()).into());
         }
@@ -89,53 +101,63 @@ impl Redrive<'_> {
             message: message_of(original.record),
             idempotency_key: idempotency_key(&identity),
         };
-        self.append_copy(&letter, retries).await
+        let sent = self.append_alone(&letter).await?;
+        Ok(Retries::from_iter(letter.retry(sent)))
     }
 
-    /// Returns whether the copy is new. `retries` gets it either way, unless the message was replaced.
+    /// If it `waits`, a lookup of the letter's key awaits open transactions.
     #[boxed]
-    async fn append_copy(
-        &self,
-        letter: &Letter,
-        retries: &mut Retries,
-    ) -> Result<bool, GroupError> {
+    pub(super) async fn plan(&self, letter: &Letter, waits: bool) -> Result<Plan, GroupError> {
         // The setting can be turned on while a redrive runs, but never off.
         let latest_per_key = self.latest_per_key
             || (letter.message.key.is_some()
                 && self.letters.queues.queue_details(self.queue).await?.0);
-        let sent = match &letter.message.key {
+        match &letter.message.key {
             Some(key) if latest_per_key || letter.source.cleanup.compacts() => {
                 self.check_origin(letter).await?;
-                self.send_unless_replaced(letter, key, latest_per_key)
-                    .await?
+                self.plan_unless_replaced(letter, key, latest_per_key, waits)
+                    .await
             }
             _ => {
-                let copy = self.copy_of(letter, None, Vec::new()).await?;
-                self.append(
-                    &letter.source.entry.name,
-                    copy,
-                    letter.idempotency_key.clone(),
-                )
-                .await?
+                let copy = self.copy_of(letter, None).await?;
+                Ok(Plan::Append(copy, None))
             }
-        };
-        if let (Some((copy, _)), Some((partition, offset)), Some(original)) =
-            (sent, letter.origin, letter.timestamp)
-        {
-            let (topic, copy) = (
-                letter.source.entry.id,
-                (copy.partition, copy.offset, copy.timestamp),
-            );
-            retries.push((
-                Position {
-                    topic,
-                    partition,
-                    offset,
-                },
-                RetriedAs { original, copy },
-            ));
         }
-        Ok(sent.is_some_and(|(_, is_new)| is_new))
+    }
+
+    /// Appends the copy in a request of its own, so that an error is this letter's.
+    #[boxed]
+    pub(super) async fn append_alone(&self, letter: &Letter) -> Result<Sent, GroupError> {
+        let (writer, key) = (&self.letters.writer, &letter.idempotency_key);
+        for attempt in 0..ATTEMPTS {
+            // The append checks the records of open transactions, so they are awaited only if it has failed.
+            let (mut copy, since) = match self.plan(letter, attempt != 0).await? {
+                Plan::Settled(sent) => return Ok(sent),
+                Plan::Append(copy, None) => return self.append(letter, copy).await,
+                Plan::Append(copy, Some(since)) => (copy, since),
+            };
+            let Some((_, copy)) = copy.records.pop() else {
+                break;
+            };
+            let appended = writer.append_if_unchanged(&letter.source, since, copy, key.clone());
+            match appended.await {
+                Err(error) if error.end_offset().is_some() => {}
+                appended => return Ok(appended?),
+            }
+        }
+        Err(letter.stays("concurrent writes kept overtaking it; retry"))
+    }
+
+    /// The message was accepted once, so no limit on size or headers applies.
+    pub(super) async fn append(&self, letter: &Letter, copy: Checked) -> Result<Sent, GroupError> {
+        let how = Produce {
+            once: Once::Key(letter.idempotency_key.clone()),
+            ..Produce::default()
+        };
+        let (writer, to) = (&self.letters.writer, &letter.source.entry.name);
+        let produced = writer.produce_checked(to, copy, &how, Some(RecordLimit::FromQueue));
+        let produced = produced.await?;
+        Ok(produced.places.first().map(|it| (*it, !produced.replayed)))
     }
 
     pub(super) async fn open(
@@ -236,27 +258,13 @@ impl Redrive<'_> {
         &self,
         letter: &Letter,
         to: Option<Partition>,
-        replaces: Vec<Offset>,
     ) -> Result<Checked, GroupError> {
         let topic = &letter.source.entry;
-        let node = &self.letters.node;
-        let keeps_original = node.allows(Capability::KeptOriginals);
-        // At level 4, a queue with `latest_per_key` drops the copy, and then loses the original to compaction.
-        if !replaces.is_empty() && !keeps_original && node.allows(Capability::LatestPerKey) {
-            let refusal = Capability::KeptOriginals.refusal("a copy in a compacted topic");
-            return Err(letter.stays(&refusal.to_string()));
-        }
-        let replaces = replaces.into_iter().filter(|_| !keeps_original);
-        let mut copy = RedrivenCopy::mark(&letter.message, topic.id, self.queue, replaces);
+        let mut copy = RedrivenCopy::mark(&letter.message, topic.id, self.queue);
         if let Some(lineage) = letter.lineage
             && self.queue.subscription().is_some()
-            && node.allows(Capability::EventIdentity)
         {
             copy = lineage.mark(copy);
-        }
-        if !node.allows(Capability::AnyHeaders) && copy.check(u32::MAX).is_err() {
-            let refusal = Capability::AnyHeaders.refusal("a copy with its headers");
-            return Err(letter.stays(&refusal.to_string()));
         }
         let mut checked = self
             .letters

@@ -3,31 +3,49 @@
 mod fence;
 mod letter;
 mod ordered;
+mod portion;
 mod replaced;
+mod sender;
+
+pub use portion::{LetterEnds, Portion, RedrivenPortion};
+pub(super) use sender::{OnRefusal, Sender};
+
+use std::collections::BTreeMap;
+use std::mem::take;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use tokio::time::Instant;
 
 use super::DeadLetters;
 use super::handled::{HandledLetters, redrive_group};
-use super::headers::FIRST;
+use super::headers::{FIRST, is_letter_of};
 use super::letter_queue::LetterQueue;
-use super::retry::Retries;
 use crate::coordinators::error::Denial;
 use crate::enforcement::Checked;
 use crate::queues::record_cursor::RecordCursor;
-use crate::write::validate::RecordLimit;
-use crate::{GroupError, Once, Place, Placed, Produce, ProduceError};
+use crate::write::copies::EncodedCopy;
+use crate::{GroupError, Place, Placed, ProduceError};
+use pilgrimage_core::record::Record;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::QUEUE_REDRIVEN;
 use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
 use pilgrimage_node::node::TopicError;
 
-/// Offsets after which progress is stored, because the caller may disconnect at any time.
-const COMMIT_INTERVAL: u64 = 100;
+/// The letters that share an append. Progress is stored after as many, because the caller may disconnect at any time.
+const GROUP_LETTERS: usize = 100;
+/// The bytes after which no further letter joins an append.
+const GROUP_BYTES: usize = 1024 * 1024;
+/// The most records of a shared dead-letter topic that are passed before progress is stored.
+const STEP_RECORDS: usize = 5_000;
+/// The time after which a portion ends.
+const PORTION_MS: u64 = 2_000;
 /// The most letters in a row, or with `key_ordered` keys, that are passed over because they cannot be redriven now.
 const PENDING_MAX: usize = 10_000;
 
-fn commit_interval() -> u64 {
-    threshold("redrive_checkpoint", 1, COMMIT_INTERVAL)
+fn group_letters() -> usize {
+    threshold("redrive_checkpoint", 1, GROUP_LETTERS)
 }
 
 /// Whether the error concerns only its letter, so that the redrive can continue with others.
@@ -58,19 +76,42 @@ pub(super) struct Redrive<'a> {
     may_write: MayWrite<'a>,
 }
 
-#[derive(Default)]
-struct Progress {
-    sent: usize,
-    /// Those that are not stored yet.
-    retries: Retries,
-    /// Why the last letter that was passed over stays pending.
-    refusal: Option<GroupError>,
+/// How far one request has come, and where it stops.
+struct Progress<'a> {
+    sender: Sender<'a>,
+    max: usize,
+    deadline: Option<Instant>,
+    /// Whether it has handled a letter. Until then the deadline does not count, so that portions cannot repeat for ever.
+    has_advanced: bool,
+}
+
+impl Progress<'_> {
+    fn is_late(&self) -> bool {
+        (self.has_advanced || self.sender.has_progress())
+            && self.deadline.is_some_and(|it| it <= Instant::now())
+    }
+
+    fn goes_on(&self) -> bool {
+        self.sender.failure.is_none() && self.sender.sent_at_most() < self.max && !self.is_late()
+    }
+}
+
+/// One pass over a partition of the dead-letter topic.
+struct Pass<'a> {
+    partition: Partition,
+    log_start: Offset,
+    letters: RecordCursor<'a>,
+    handled: HandledLetters,
+    /// Each letter before it is handled or pending.
+    at: Offset,
+    end: Offset,
+    /// The offset that is stored.
+    committed: Offset,
 }
 
 /// The error that stops a redrive at a letter that somebody else may take.
-fn unavailable(partition: Partition, offset: Offset, why: &str) -> GroupError {
-    let why = format!("{partition}:{offset} {why}");
-    GroupError::Denied(Denial::LetterUnavailable(why))
+fn unavailable(letter: &str, why: &str) -> GroupError {
+    GroupError::Denied(Denial::LetterUnavailable(format!("{letter} {why}")))
 }
 
 impl DeadLetters {
@@ -81,17 +122,22 @@ impl DeadLetters {
         &self,
         queue: &GroupName,
         max: usize,
+        portion: Portion,
         may_write: MayWrite<'_>,
-    ) -> Result<usize, GroupError> {
-        let Some(from) = self.await_dead(queue).await? else {
-            return Ok(0);
+    ) -> Result<RedrivenPortion, GroupError> {
+        let from = match portion {
+            Portion::Whole | Portion::First => self.await_dead(queue).await?,
+            Portion::Next(_) => self.queues.queue_settings(queue).await?.dead_letter,
+        };
+        let Some(from) = from else {
+            return Ok(RedrivenPortion::default());
         };
         if self.node.known_topic(&from).await?.is_none() {
-            return Ok(0);
+            return Ok(RedrivenPortion::default());
         }
         Redrive::new(self, queue, &from, may_write)
             .await?
-            .send_all(max)
+            .send_all(max, portion)
             .await
     }
 }
@@ -118,110 +164,236 @@ impl<'a> Redrive<'a> {
         self.letters.handled(self.queue, self.from_id).await
     }
 
+    fn group_bytes(&self) -> usize {
+        self.letters.reader.budget.bound(GROUP_BYTES)
+    }
+
     /// Fails only if no letter was sent. A partition that fails does not hold up the others.
-    async fn send_all(&self, max: usize) -> Result<usize, GroupError> {
+    async fn send_all(&self, max: usize, portion: Portion) -> Result<RedrivenPortion, GroupError> {
         // Nothing is sent if the progress could not be stored.
         redrive_group(self.queue)?;
         let settings = self.letters.queues.queue_settings(self.queue).await?;
         // With `latest_per_key`, only one letter of a key can be sent.
         let is_ordered = settings.key_ordered && !self.latest_per_key;
-        let (mut progress, mut failure) = (Progress::default(), None);
-        for partition in (0..self.letters.reader.partition_count(self.from)?).map(Partition) {
-            let progress = &mut progress;
-            let sent = match is_ordered {
-                true => self.send_partition_in_order(partition, max, progress).await,
-                false => self.send_partition(partition, max, progress).await,
+        let (reader, mut ends, mut failure) = (&self.letters.reader, Vec::new(), None);
+        let partitions = (0..reader.partition_count(self.from)?).map(Partition);
+        for partition in partitions.clone() {
+            let end = match &portion {
+                Portion::Next(ends) => Ok(ends.0.get(partition.0 as usize).copied()),
+                _ => (reader.bounds(self.from, partition).await).map(|it| Some(it.1)),
             };
-            failure = failure.or(sent.err());
+            ends.push(end.as_ref().ok().copied().flatten().unwrap_or(Offset::ZERO));
+            failure = failure.or(end.err().map(GroupError::from));
         }
-        metrics::counter!(QUEUE_REDRIVEN).increment(progress.sent as u64);
-        match failure.or(progress.refusal) {
-            Some(error) if progress.sent == 0 => Err(error),
-            _ => Ok(progress.sent),
+        let duration = Duration::from_millis(threshold("redrive_portion_ms", 1, PORTION_MS));
+        let mut progress = Progress {
+            sender: Sender::new(self, OnRefusal::Pass),
+            max,
+            deadline: (portion != Portion::Whole).then(|| Instant::now() + duration),
+            has_advanced: false,
+        };
+        for (partition, end) in partitions.zip(&mut ends) {
+            if *end == Offset::ZERO || !progress.goes_on() {
+                continue;
+            }
+            let passed = self.send_partition((partition, *end), is_ordered, &mut progress);
+            let passed = passed.await;
+            let stopped = progress.sender.failure.take().map(|(_, error)| error);
+            match (passed, stopped) {
+                (Ok(false), None) => continue,
+                (Ok(_), Some(it)) if stays_pending(&it) => progress.sender.refusal = Some(it),
+                (passed, stopped) => failure = failure.or(passed.err()).or(stopped),
+            }
+            // Later portions leave it alone.
+            *end = Offset::ZERO;
+        }
+        let sent = progress.sender.sent;
+        metrics::counter!(QUEUE_REDRIVEN).increment(sent as u64);
+        let has_rest = sent < max && ends.iter().any(|end| *end != Offset::ZERO);
+        let until = has_rest.then_some(LetterEnds(ends));
+        // After earlier portions, pending letters are no reason to fail.
+        let refusal = progress.sender.refusal.take();
+        match failure.or(refusal.filter(|_| !matches!(portion, Portion::Next(_)))) {
+            Some(error) if sent == 0 && until.is_none() => Err(error),
+            _ => Ok(RedrivenPortion { sent, until }),
         }
     }
 
+    /// Returns whether it has done what it can, instead of being stopped by `progress`.
     async fn send_partition(
         &self,
-        partition: Partition,
-        max: usize,
-        progress: &mut Progress,
+        (partition, end): (Partition, Offset),
+        is_ordered: bool,
+        progress: &mut Progress<'_>,
+    ) -> Result<bool, GroupError> {
+        let (reader, handled) = (&self.letters.reader, self.handled().await?);
+        let (log_start, log_end) = reader.bounds(self.from, partition).await?;
+        let at = handled.first_open(partition, log_start);
+        let mut pass = Pass {
+            partition,
+            log_start,
+            letters: RecordCursor::new(reader, self.from, partition),
+            handled,
+            at,
+            end: end.min(log_end),
+            committed: at,
+        };
+        match is_ordered {
+            true => self.send_in_order(&mut pass, progress).await?,
+            false => self.send_in_any_order(&mut pass, progress).await?,
+        }
+        Ok(pass.end <= pass.at || progress.goes_on())
+    }
+
+    /// Pending letters are passed over, and written again behind the others.
+    async fn send_in_any_order(
+        &self,
+        pass: &mut Pass<'_>,
+        progress: &mut Progress<'_>,
     ) -> Result<(), GroupError> {
-        let mut handled = self.handled().await?;
-        let (start, end) = self.letters.reader.bounds(self.from, partition).await?;
-        let mut letters = RecordCursor::new(&self.letters.reader, self.from, partition);
-        let mut at = handled.first_open(partition, start);
-        let (mut committed, mut pending, mut outcome) = (at, Vec::new(), Ok(()));
-        while at < end && progress.sent < max && pending.len() < PENDING_MAX {
-            let (sent, next) = match letters.get(at).await {
-                Ok((Some(letter), next)) if !handled.contains(partition, at) => (
-                    self.send(partition, letter, &mut progress.retries).await,
-                    next,
-                ),
-                Ok((_, next)) => (Ok(false), next),
-                Err(error) => (Err(error.into()), at),
-            };
-            match sent {
-                Ok(is_new) => progress.sent += usize::from(is_new),
-                Err(refusal) if stays_pending(&refusal) => {
-                    progress.refusal = Some(refusal);
-                    pending.push(at);
-                }
-                Err(error) => {
-                    outcome = Err(error);
+        let mut pending = Vec::new();
+        while pass.at < pass.end && progress.goes_on() && pending.len() < PENDING_MAX {
+            let (handled, refused) = self.step(pass, progress).await?;
+            pending.extend(refused);
+            self.store_ahead(pass, handled, pass.at).await?;
+            let has_advanced = (pending.len() as u64) < pass.at.0 - pass.committed.0;
+            // If only pending letters are left, they stay where they are.
+            if has_advanced || (PENDING_MAX <= pending.len() && pass.at < pass.end) {
+                self.put_behind(pass.partition, take(&mut pending)).await?;
+                self.commit(pass, pass.at).await?;
+                if !has_advanced {
                     break;
                 }
-            }
-            at = next.min(end);
-            if commit_interval().max(pending.len() as u64 + 1) <= at.0 - committed.0 {
-                tuning::report(RarePath::RedriveCheckpoint, || at < end);
-                self.note_retries(progress).await?;
-                self.commit(partition, at, std::mem::take(&mut pending))
-                    .await?;
-                committed = at;
-                handled = self.handled().await?;
+                pass.handled = self.handled().await?;
             }
         }
-        self.note_retries(progress).await?;
-        // If only pending letters are left, they stay where they are.
-        if (pending.len() as u64) < at.0 - committed.0 || (pending.len() == PENDING_MAX && at < end)
+        Ok(())
+    }
+
+    /// Sends the next group of letters. Returns the handled ones, and the pending ones that the pass has left behind.
+    async fn step(
+        &self,
+        pass: &mut Pass<'_>,
+        progress: &mut Progress<'_>,
+    ) -> Result<(Vec<Offset>, Vec<Offset>), GroupError> {
+        let (partition, mut letters, mut records) = (pass.partition, 0, 0);
+        let first = pass.handled.removed.next_remaining(partition, pass.at);
+        pass.at = first.min(pass.end);
+        while pass.at < pass.end
+            && letters < group_letters()
+            && records < STEP_RECORDS
+            && progress.goes_on()
         {
-            self.commit(partition, at, pending).await?;
+            let (letter, next) = match pass.letters.get(pass.at).await {
+                Ok(read) => read,
+                Err(error) => {
+                    progress.sender.fail((partition, pass.at), error.into());
+                    break;
+                }
+            };
+            if let Some(letter) = letter {
+                // Handled ones count too, so that redrives that keep failing at one letter get no further past it.
+                letters += usize::from(is_letter_of(self.queue, &letter));
+                if !pass.handled.contains(partition, pass.at) {
+                    progress.sender.add(partition, letter).await;
+                }
+            }
+            (pass.at, records) = (next.min(pass.end), records + 1);
         }
-        outcome
+        let sender = &mut progress.sender;
+        sender.flush().await;
+        if let Some(((_, failed), _)) = &sender.failure {
+            pass.at = *failed;
+        }
+        tuning::report(RarePath::RedriveCheckpoint, || pass.at < pass.end);
+        let handled = Vec::from_iter(sender.handled.drain(..).map(|it| it.1));
+        let mut pending = Vec::from_iter(sender.pending.drain(..).map(|it| it.1));
+        pending.retain(|it| *it < pass.at);
+        pending.sort_unstable();
+        progress.has_advanced |= !handled.is_empty();
+        // The jobs name their copies before progress is stored, after which no redrive returns to their letters.
+        let retries = take(&mut sender.retries);
+        self.letters.note_retries(self.queue, retries).await?;
+        Ok((handled, pending))
     }
 
-    /// Lets the sent jobs name their copies. It must precede a commit, after which no redrive returns to their letters.
-    async fn note_retries(&self, progress: &mut Progress) -> Result<(), GroupError> {
-        let retries = std::mem::take(&mut progress.retries);
-        self.letters.note_retries(self.queue, retries).await
+    /// Stores the handled letters that follow `open`, where the stored offset stops. If that is not possible, only
+    /// their idempotency keys keep them from being sent again.
+    async fn store_ahead(
+        &self,
+        pass: &mut Pass<'_>,
+        handled: Vec<Offset>,
+        open: Offset,
+    ) -> Result<(), GroupError> {
+        let ahead = handled.into_iter().filter(|it| open < *it);
+        let ahead = Vec::from_iter(ahead.map(|it| (pass.partition, it)));
+        let starts = [(pass.partition, pass.log_start)].into();
+        pass.handled.removed.trim(&starts);
+        if !pass.handled.removed.is_full() {
+            self.letters
+                .remove_sent(self.queue, self.from_id, starts, ahead)
+                .await?;
+        }
+        Ok(())
     }
 
-    /// Stores that the letters below `offset` are handled, after writing the `pending` ones again behind it.
-    async fn commit(
+    /// Writes pending letters again at the end of their topic.
+    #[boxed]
+    async fn put_behind(
         &self,
         partition: Partition,
-        offset: Offset,
         pending: Vec<Offset>,
     ) -> Result<(), GroupError> {
         let mut letters = RecordCursor::new(&self.letters.reader, self.from, partition);
-        for at in pending {
-            if self.has_left(partition, at).await? {
-                continue;
+        let mut pending = pending.into_iter().peekable();
+        while pending.peek().is_some() {
+            let (mut groups, mut offsets, mut bytes) =
+                (BTreeMap::<_, Vec<_>>::new(), Vec::new(), 0);
+            while offsets.len() < group_letters()
+                && bytes < self.group_bytes()
+                && let Some(at) = pending.next()
+            {
+                if !self.has_left(partition, at).await?
+                    && let Some(letter) = letters.get(at).await?.0
+                {
+                    bytes += letter.record.size();
+                    if let Some(copy) = self.copy_behind(partition, at, letter.record).await? {
+                        groups.entry(copy.destination()).or_default().push(copy);
+                    }
+                    offsets.push(at);
+                }
             }
-            let Some(mut letter) = letters.get(at).await?.0.map(|it| it.record) else {
-                continue;
-            };
-            letter.timestamp = None;
-            let identity = self.identity(partition, at);
-            let key = format!("behind/{identity}");
-            if letter.headers.iter().all(|(name, _)| name != FIRST) {
-                letter.headers.push((FIRST.to_owned(), identity.into()));
+            for group in groups.values() {
+                let copies = Vec::from_iter(group);
+                self.letters.writer.append_copies(&copies, None).await?;
             }
-            self.append(self.from, Checked::exempt(vec![(None, letter)]), key)
-                .await?;
-            self.withdraw(partition, at).await?;
+            let withdrawals = offsets.into_iter().map(|at| self.withdraw(partition, at));
+            let withdrawals = Vec::from_iter(withdrawals);
+            try_join_all(withdrawals).await?;
         }
+        Ok(())
+    }
+
+    /// A letter that remembers its first position.
+    async fn copy_behind(
+        &self,
+        partition: Partition,
+        at: Offset,
+        mut letter: Record,
+    ) -> Result<Option<EncodedCopy>, ProduceError> {
+        letter.timestamp = None;
+        let identity = self.identity(partition, at);
+        let key = format!("behind/{identity}");
+        if letter.headers.iter().all(|(name, _)| name != FIRST) {
+            letter.headers.push((FIRST.to_owned(), identity.into()));
+        }
+        let copy = Checked::exempt(vec![(None, letter)]);
+        self.letters.writer.encode_copy(self.from, copy, key).await
+    }
+
+    /// Stores that the letters below `offset` are handled.
+    async fn commit(&self, pass: &mut Pass<'_>, offset: Offset) -> Result<(), GroupError> {
+        let partition = pass.partition;
         let place = Place {
             topic: self.from.clone(),
             partition,
@@ -231,7 +403,9 @@ impl<'a> Redrive<'a> {
         self.letters
             .groups
             .commit(&redrive_group(self.queue)?, None, &[place])
-            .await
+            .await?;
+        pass.committed = offset;
+        Ok(())
     }
 
     /// Whether a letter has left the dead-letter queue. It fails while a consumer has the letter, or a move task runs.
@@ -250,7 +424,7 @@ impl<'a> Redrive<'a> {
                 }
             }
         };
-        Err(unavailable(partition, offset, &why))
+        Err(unavailable(&format!("{partition}:{offset}"), &why))
     }
 
     /// Takes a letter out of the dead-letter queue, once its copy is stored.
@@ -263,24 +437,5 @@ impl<'a> Redrive<'a> {
 
     fn identity(&self, partition: Partition, offset: Offset) -> String {
         format!("{}/{partition}/{offset}", self.from_id)
-    }
-
-    /// The message was accepted once, so no limit on size or headers applies.
-    async fn append(
-        &self,
-        to: &TopicName,
-        record: Checked,
-        key: String,
-    ) -> Result<Sent, ProduceError> {
-        let how = Produce {
-            once: Once::Key(key),
-            ..Produce::default()
-        };
-        let produced =
-            self.letters
-                .writer
-                .produce_checked(to, record, &how, Some(RecordLimit::FromQueue));
-        let produced = produced.await?;
-        Ok(produced.places.first().map(|it| (*it, !produced.replayed)))
     }
 }

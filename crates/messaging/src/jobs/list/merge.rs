@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use pilgrimage_api::v1::{JobFields, JobFilter, MessageState};
+use pilgrimage_api::v1::{JobFilter, MessageState};
 use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicName};
 use pilgrimage_engine::queue::Phase;
 
@@ -45,15 +45,16 @@ pub(super) fn passes(
         || (phase == Phase::Retrying && is_wanted(JobFilter::Retrying))
 }
 
-/// The same for a job that is read in full. Only its result shows that a forgotten one is done.
-pub(super) fn is_listed(
-    filters: &[JobFilter],
-    phase: Phase,
-    job: &JobFields,
-    now: Timestamp,
-) -> bool {
-    passes(filters, phase, job.due.map(Timestamp), now)
-        && (job.state != MessageState::Unknown || filters.contains(&JobFilter::All))
+/// Whether a job that has passed the filters stays in the list. If its queue has forgotten it, only its result or its
+/// letter has told its state.
+pub(super) fn is_listed_at_last(filters: &[JobFilter], state: MessageState) -> bool {
+    let own = match state {
+        MessageState::Done => JobFilter::Done,
+        MessageState::Dead => JobFilter::Dead,
+        MessageState::Unknown => JobFilter::All,
+        _ => return true,
+    };
+    filters.contains(&own) || filters.contains(&JobFilter::All)
 }
 
 /// A record that a search has come to. One that is not wanted still tells how far back its partition is searched.

@@ -1,4 +1,4 @@
-//! Lists a queue's jobs by state and by key, the newest first. From cluster level 9.
+//! Lists a queue's jobs by state and by key, the newest first.
 //!
 //! Nothing is stored for it: [`search`] goes back through each partition, [`merge`] chooses a page, and this module reads
 //! the chosen jobs in full.
@@ -14,16 +14,16 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::Instant;
 
-use self::merge::{Candidate, Cursor, Merge, is_listed, phases_of};
+use self::merge::{Candidate, Cursor, Merge, is_listed_at_last, passes, phases_of};
 use super::description::origin_of;
-use super::watchers::{News, Reading};
+use super::watchers::{JobUpdate, PolledStatus};
 use super::{FollowedJob, JobError, Jobs, Origin, results_topic, state};
 use crate::GroupError;
 use crate::dead_letters::of_key::Depth;
-use pilgrimage_api::v1::{JobFields, JobFilter, JobId, JobList, JobListFields, MessageState};
+use pilgrimage_api::v1::{Job, JobFilter, JobId, JobList, MessageState};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{GroupName, Offset, TopicName};
-use pilgrimage_engine::queue::{Phase, Position, Settings};
+use pilgrimage_core::types::{GroupName, Offset, Timestamp, TopicName};
+use pilgrimage_engine::queue::{Phase, Position, Settings, Status};
 use pilgrimage_node::node::Topic;
 
 /// A page ends after this time, or these bytes of users' data.
@@ -52,16 +52,18 @@ struct SearchedTopic {
 struct Listing<'a> {
     jobs: &'a Arc<Jobs>,
     queue: &'a GroupName,
+    dead_letter: Option<&'a TopicName>,
     query: JobQuery,
     phases: Vec<Phase>,
     topics: BTreeMap<TopicName, SearchedTopic>,
 }
 
-fn bytes_of(job: &JobFields) -> usize {
+fn bytes_of(job: &Job) -> usize {
     let texts = [
         &job.key,
         &job.key_base64,
         &job.last_error,
+        &job.result_error,
         &job.input_base64,
     ];
     let values = [&job.input, &job.result, &job.progress];
@@ -80,8 +82,6 @@ impl Jobs {
         settings: &Settings,
         query: JobQuery,
     ) -> Result<JobList, JobError> {
-        self.require_history("a list of jobs by state or key")
-            .await?;
         let (mut topics, mut shapes) = (BTreeMap::new(), Vec::new());
         for name in &settings.topics {
             let Some(topic) = self
@@ -108,24 +108,19 @@ impl Jobs {
         let listing = Listing {
             jobs: self,
             queue,
+            dead_letter: settings.dead_letter.as_ref(),
             phases: phases_of(&query.states),
             query,
             topics,
         };
         let chosen = listing.choose(&mut merge).await?;
         let (mut jobs, count) = listing.read_page(&merge, &chosen).await?;
-        if let Some(letters) = settings
-            .dead_letter
-            .as_ref()
-            .filter(|_| listing.query.sees_errors)
-        {
-            listing.add_letters(letters, &mut jobs).await?;
-        }
-        Ok(JobListFields {
-            jobs: jobs.into_iter().map(Into::into).collect(),
+        listing.add_letters(&mut jobs).await?;
+        jobs.retain(|it| is_listed_at_last(&listing.query.states, it.state));
+        Ok(JobList {
+            jobs,
             next_page_token: merge.into_token(&chosen[count..]),
-        }
-        .into())
+        })
     }
 }
 
@@ -138,7 +133,7 @@ impl Listing<'_> {
         }
     }
 
-    async fn read(&self, jobs: Vec<Position>) -> Result<Vec<Option<Reading>>, GroupError> {
+    async fn read(&self, jobs: Vec<Position>) -> Result<Vec<Option<PolledStatus>>, GroupError> {
         match jobs.is_empty() {
             true => Ok(Vec::new()),
             false => self.jobs.watchers.read(self.queue, jobs).await,
@@ -146,12 +141,14 @@ impl Listing<'_> {
     }
 
     /// A job's phase, if the list may have such jobs. Without a queue, a job waits.
-    fn wanted_phase(&self, reading: &Option<Reading>) -> Option<Phase> {
-        let phase = match reading {
-            Some(reading) => reading.status.as_ref()?.status.phase()?,
-            None => Phase::Undelivered,
+    fn wanted_phase(&self, reading: &Option<PolledStatus>) -> Option<Phase> {
+        let status = match reading {
+            Some(reading) => reading.status.as_ref()?.status,
+            None => Status::Undelivered(None),
         };
-        self.phases.contains(&phase).then_some(phase)
+        let may_be_dead = (status == Status::Forgotten).then_some(Phase::Dead);
+        let mut phases = status.phase().into_iter().chain(may_be_dead);
+        phases.find(|it| self.phases.contains(it))
     }
 
     async fn choose(&self, merge: &mut Merge) -> Result<Vec<(usize, Candidate)>, JobError> {
@@ -177,7 +174,7 @@ impl Listing<'_> {
         &self,
         merge: &Merge,
         chosen: &[(usize, Candidate)],
-    ) -> Result<(Vec<JobFields>, usize), JobError> {
+    ) -> Result<(Vec<Job>, usize), JobError> {
         let chosen = Vec::from_iter(chosen.iter().map(|(index, it)| {
             (
                 &merge.0[*index].topic,
@@ -203,8 +200,8 @@ impl Listing<'_> {
         &self,
         topic: &TopicName,
         at: Position,
-        reading: Option<Reading>,
-    ) -> Result<Option<JobFields>, JobError> {
+        reading: Option<PolledStatus>,
+    ) -> Result<Option<Job>, JobError> {
         let Some(phase) = self.wanted_phase(&reading) else {
             return Ok(None);
         };
@@ -231,9 +228,10 @@ impl Listing<'_> {
             results_topic(self.queue).map_err(GroupError::from)?,
         );
         let mut followed = FollowedJob::new(self.jobs, names, id, Some(at), origin);
-        followed.on_news(News::Polled(reading));
+        followed.on_update(JobUpdate::Polled(reading));
         let mut job = followed.with_result().await?;
-        if !is_listed(&self.query.states, phase, &job, self.jobs.node.now()) {
+        let due = job.due.map(Timestamp);
+        if !passes(&self.query.states, phase, due, self.jobs.node.now()) {
             return Ok(None);
         }
         if phase == Phase::Running {
@@ -244,33 +242,36 @@ impl Listing<'_> {
         Ok(Some(job))
     }
 
-    /// Looks up the errors that the queue has forgotten, with one search for each topic.
-    async fn add_letters(
-        &self,
-        letter_topic: &TopicName,
-        jobs: &mut [JobFields],
-    ) -> Result<(), JobError> {
+    /// Looks up the deaths and the errors that the queue has forgotten, with one search of each for each topic.
+    async fn add_letters(&self, jobs: &mut [Job]) -> Result<(), JobError> {
+        let Some(letter_topic) = self.dead_letter else {
+            return Ok(());
+        };
+        let sees_errors = self.query.sees_errors;
+        let depth_of = |job: &Job| match job.state {
+            MessageState::Unknown if self.phases.contains(&Phase::Dead) => Some(Depth::All),
+            MessageState::Dead if sees_errors && job.last_error.is_none() => Some(Depth::Recent),
+            _ => None,
+        };
         for (name, searched) in &self.topics {
-            let dead = jobs.iter_mut().filter(|it| {
-                it.id.topic == *name && it.state == MessageState::Dead && it.last_error.is_none()
-            });
-            let mut dead = BTreeMap::from_iter(dead.map(|it| (origin_of(&it.id), it)));
-            if dead.is_empty() {
-                continue;
-            }
-            let (source, origins) = (
-                (name, searched.key.as_ref()),
-                dead.keys().copied().collect(),
-            );
-            for mut letter in self
-                .jobs
-                .dead_letters
-                .letters_of(self.queue, letter_topic, source, origins, Depth::Recent)
-                .await?
-            {
-                letter.stack = None;
-                if let Some(job) = dead.get_mut(&letter.origin) {
-                    state::add_letter(job, letter);
+            for depth in [Depth::Recent, Depth::All] {
+                let wanted = jobs.iter_mut();
+                let wanted =
+                    wanted.filter(|it| it.id.topic == *name && depth_of(it) == Some(depth));
+                let mut wanted = BTreeMap::from_iter(wanted.map(|it| (origin_of(&it.id), it)));
+                if wanted.is_empty() {
+                    continue;
+                }
+                let source = (name, searched.key.as_ref());
+                let origins = wanted.keys().copied().collect();
+                let letters = &self.jobs.dead_letters;
+                let letters = letters.letters_of(self.queue, letter_topic, source, origins, depth);
+                for letter in letters.await? {
+                    if let Some(job) = wanted.get_mut(&letter.origin) {
+                        state::add_letter(job, letter);
+                        job.stack = None;
+                        job.last_error.take_if(|_| !sees_errors);
+                    }
                 }
             }
         }

@@ -12,7 +12,7 @@ use crate::jobs::requests::FindJobs;
 use crate::jobs::{JobError, Origin};
 use crate::read::keys::all::SearchBounds;
 use pilgrimage_core::types::{Code, Offset};
-use pilgrimage_engine::queue::{FoundJobs, Status};
+use pilgrimage_engine::queue::{FoundJobs, Outcome, Phase, Status};
 
 /// A step looks at few records until it knows that they are small.
 const FIRST_RECORDS: usize = 4;
@@ -20,6 +20,8 @@ const MAX_RECORDS: usize = 1_024;
 const CHEAP_STEP_BYTES: usize = 256 * 1024;
 /// The candidates of all partitions together.
 const MAX_CANDIDATES: usize = 32 * 1024;
+/// The dead jobs that a step takes from their letters.
+const FORGOTTEN_DEATHS: usize = 128;
 /// A read takes this much for each of the consecutive records that it is for.
 const RECORD_BYTES: usize = 256;
 /// Enough for a few dozen empty batches.
@@ -120,6 +122,8 @@ impl Listing<'_> {
             }
             found => found?,
         };
+        self.add_forgotten_deaths(cursor, start..before, &mut found)
+            .await?;
         found.jobs.retain(|(offset, _)| start <= *offset);
         cursor.before = Some(if start < found.before {
             found.before
@@ -132,6 +136,45 @@ impl Listing<'_> {
         if cursor.found.len() == known && start < found.before {
             cursor.before = Some(self.start_of_gap(cursor, start..found.before).await);
         }
+        Ok(())
+    }
+
+    /// Adds the jobs among `offsets` that only their pending letters show to be dead. If there are too many, the search
+    /// ends at the last of them.
+    async fn add_forgotten_deaths(
+        &self,
+        cursor: &Cursor,
+        offsets: Range<Offset>,
+        found: &mut FoundJobs,
+    ) -> Result<(), JobError> {
+        let offsets = offsets.start.max(found.before)..offsets.end.min(found.known_from);
+        // A search for done jobs comes to every forgotten one.
+        let needs_letters =
+            self.phases.contains(&Phase::Dead) && !self.phases.contains(&Phase::Done);
+        let Some(letter_topic) = self
+            .dead_letter
+            .filter(|_| needs_letters && !offsets.is_empty())
+        else {
+            return Ok(());
+        };
+        let (names, source) = (
+            (self.queue, letter_topic),
+            (&cursor.topic, cursor.partition),
+        );
+        let letters = &self.jobs.dead_letters;
+        let dead = letters
+            .pending_among(names, source, offsets, FORGOTTEN_DEATHS)
+            .await?;
+        if let Some(lowest) = dead.first().filter(|_| FORGOTTEN_DEATHS <= dead.len()) {
+            found.before = *lowest;
+            found.jobs.retain(|(offset, _)| lowest <= offset);
+        }
+        let dead = dead
+            .into_iter()
+            .map(|it| (it, Status::Ended(Outcome::Dead)));
+        found.jobs.extend(dead);
+        found.jobs.sort_by_key(|it| std::cmp::Reverse(it.0));
+        found.jobs.dedup_by_key(|it| it.0);
         Ok(())
     }
 

@@ -11,9 +11,9 @@ use tokio::time::{Instant, timeout_at};
 use crate::GroupError;
 use crate::coordinators::coordinator_request;
 use crate::queues::{QueuePartition, Queues, find, full};
-use pilgrimage_api::v1::{self, KeyBacklogFields, KeyBacklogs, KeyBacklogsFields};
+use pilgrimage_api::v1::{self, KeyBacklogs};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName};
+use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::{KeyBacklog, KeyLimit};
 
 const LISTED_KEYS: usize = 100;
@@ -84,13 +84,8 @@ impl Queues {
     ) -> Result<KeyBacklogs, GroupError> {
         let state = self.message_reader.state(queue).await?;
         let is_fair = !state.fairness.is_off();
-        let mut found = None;
-        if is_fair || self.node.allows(Capability::FairQueues) {
-            found = self
-                .coordinators
-                .request(queue, FindKeys(queue.clone()))
-                .await?;
-        }
+        let request = FindKeys(queue.clone());
+        let found = self.coordinators.request(queue, request).await?;
         let unread: u64 = partitions.iter().map(QueuePartition::unseen).sum();
         let (backlogs, uncounted) = match found {
             Some((backlogs, uncounted)) => (backlogs, uncounted + unread),
@@ -134,12 +129,12 @@ impl Queues {
                 "keys that are left out because their records cannot be read: {missing}"
             ));
         }
-        Ok(KeyBacklogsFields { keys, warnings }.into())
+        Ok(KeyBacklogs { keys, warnings })
     }
 
     /// Reads the key from a record, because the queue has only its hash. None if that fails.
     async fn with_key(&self, backlog: KeyBacklog, deadline: Instant) -> Option<v1::KeyBacklog> {
-        let mut shown = KeyBacklogFields {
+        let mut shown = v1::KeyBacklog {
             key: None,
             key_base64: None,
             waiting: backlog.waiting,
@@ -155,6 +150,6 @@ impl Queues {
                 Err(_) => shown.key_base64 = Some(STANDARD.encode(&key)),
             }
         }
-        Some(shown.into())
+        Some(shown)
     }
 }

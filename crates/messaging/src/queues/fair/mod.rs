@@ -1,4 +1,4 @@
-//! Changes the fairness of queues, and pauses them (PROTOCOL Q27). These requests need cluster level 7.
+//! Changes the fairness of queues, and pauses them (PROTOCOL Q27).
 
 pub(crate) mod keys;
 mod patch;
@@ -15,12 +15,9 @@ use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
 use crate::{GroupError, Listed};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, TopicName};
+use pilgrimage_core::types::{GroupName, TopicName};
 use pilgrimage_engine::queue::{Fairness, Token};
 use pilgrimage_node::coordinator::Context;
-
-pub(super) const SETTINGS: &str = "setting fair, key_concurrency or key_rate";
-pub(super) const JOB_SETTINGS: &str = "setting a queue's concurrency, rate or urgent";
 
 /// Gives a queue a fairness and urgent topics that are already checked.
 pub(super) fn store(
@@ -103,7 +100,6 @@ coordinator_request!(SetSpentRates, "/queue/spent-rates", (), |asked, context| {
     Ok(())
 });
 
-/// From cluster level 8.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FreeSlots(GroupName, Vec<Token>);
 
@@ -112,7 +108,6 @@ coordinator_request!(FreeSlots, "/queue/free-slots", (), |asked, context| {
     Ok(())
 });
 
-/// From cluster level 8.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct UndoLeases(GroupName, Vec<Token>);
 
@@ -123,7 +118,7 @@ coordinator_request!(UndoLeases, "/queue/undo-leases", (), |asked, context| {
 });
 
 impl Queues {
-    /// Returns messages to a subscription's queue without using an attempt. It needs cluster level 8.
+    /// Returns messages to a subscription's queue without using an attempt.
     #[boxed]
     pub async fn undo_leases(
         &self,
@@ -142,10 +137,6 @@ impl Queues {
         queue: &GroupName,
         patch: FairnessPatch,
     ) -> Result<(), GroupError> {
-        if patch.concurrency.is_some() || patch.rate.is_some() || patch.urgent.is_some() {
-            self.node.require(Capability::Jobs, JOB_SETTINGS).await?;
-        }
-        self.node.require(Capability::FairQueues, SETTINGS).await?;
         self.coordinators
             .request(queue, SetFairness(queue.clone(), patch))
             .await
@@ -154,9 +145,6 @@ impl Queues {
     /// Pauses or resumes a queue.
     #[boxed]
     pub async fn set_paused(&self, queue: &GroupName, is_paused: bool) -> Result<(), GroupError> {
-        self.node
-            .require(Capability::FairQueues, "pausing a queue")
-            .await?;
         self.coordinators
             .request(queue, SetPaused(queue.clone(), is_paused))
             .await
@@ -175,33 +163,25 @@ impl Queues {
     /// The paused queues, by name.
     #[boxed]
     pub async fn paused(&self) -> Listed<GroupName> {
-        let (mut all, mut missing) = (Vec::new(), None);
-        if self.node.allows(Capability::FairQueues) {
-            let listed = self.coordinators.request_all(ListPaused).await;
-            all.extend(listed.all.into_iter().map(|(name, ())| name));
-            missing = listed.missing;
-        }
+        let listed = self.coordinators.request_all(ListPaused).await;
         Listed {
-            all,
-            missing,
+            all: listed.all.into_iter().map(|(name, ())| name).collect(),
+            missing: listed.missing,
             more: false,
         }
     }
 
     /// Tells a subscription's queue that these messages need no slots of their keys until their locks are renewed.
-    /// Below level 8 it does nothing.
     #[boxed]
     pub async fn free_slots(
         &self,
         queue: &GroupName,
         tokens: Vec<Token>,
     ) -> Result<(), GroupError> {
-        if self.node.allows(Capability::LastingLimits) {
-            let request = FreeSlots(queue.clone(), tokens);
-            self.coordinators
-                .request_early(queue, request, true)
-                .await?;
-        }
+        let request = FreeSlots(queue.clone(), tokens);
+        self.coordinators
+            .request_early(queue, request, true)
+            .await?;
         Ok(())
     }
 

@@ -50,7 +50,7 @@ pub struct QueueControls {
 }
 
 impl QueueControls {
-    #[doc(hidden)]
+    /// The controls of a queue with this fairness.
     pub fn new(fairness: Fairness, paused: bool) -> Self {
         Self {
             fair: fairness.fair,
@@ -65,7 +65,7 @@ impl QueueControls {
 }
 
 impl FairnessPatch {
-    #[doc(hidden)]
+    /// A change of the settings for keys.
     pub fn new(fair: Option<bool>, key_concurrency: Option<u32>, key_rate: Option<String>) -> Self {
         Self {
             fair,
@@ -111,7 +111,6 @@ impl FairnessPatch {
     }
 
     /// The checked result of the change, apart from the urgent topics.
-    #[doc(hidden)]
     pub fn apply(&self, before: Fairness, key_ordered: bool) -> Result<Fairness, InvalidSettings> {
         let after = Fairness {
             fair: self.fair.unwrap_or(before.fair),

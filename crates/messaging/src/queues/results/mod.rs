@@ -1,4 +1,4 @@
-//! Acceptances that carry a job's result (PROTOCOL Q34). From cluster level 9.
+//! Acceptances that carry a job's result (PROTOCOL Q34).
 //!
 //! The coordinator accepts the jobs and puts their results into its [`outbox`] in one proposal. A result is durable from
 //! then on, and is copied to the topic `QUEUE.results` a moment later.
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use self::records::{Delivery, ShownKey, add_origin, result_key, results_topic};
+use self::records::{Delivery, ShownKey, add_error, add_origin, result_key, results_topic};
 use super::{find, keep};
 use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
@@ -39,16 +39,24 @@ pub(crate) struct NewResult {
     pub(crate) token: Token,
     /// JSON.
     pub(crate) value: Arc<str>,
+    /// Why the job has no result, in which case `value` is null. From cluster level 10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) error: Option<String>,
     pub(crate) has_progress: bool,
     /// The partition of the topic of results.
     pub(crate) partition: Partition,
 }
 
 impl NewResult {
-    /// The record to which the limits of its topic apply. The job's key and start come on top.
+    /// The record to which the limits of its topic apply. The job's key, start and error come on top.
     pub(crate) fn record(&self) -> Record {
         let value = Bytes::from_owner(Arc::<[u8]>::from(self.value.clone()));
         Delivery::of(self.token).record(result_key(&self.id), value)
+    }
+
+    fn bytes(&self) -> usize {
+        let error = self.error.as_ref().map_or(0, String::len);
+        RECORD_BYTES + self.key.bytes() + self.value.len() + error
     }
 }
 
@@ -108,10 +116,7 @@ coordinator_request!(
 impl StoreResults {
     fn store(self, context: &mut Context<'_>) -> Result<Vec<ResultOutcome>, Denial> {
         let (now, wall) = (context.now, context.wall);
-        let bytes = self
-            .results
-            .iter()
-            .map(|it| RECORD_BYTES + it.key.bytes() + it.value.len());
+        let bytes = self.results.iter().map(NewResult::bytes);
         let partitions = (self.to.topic, self.results.iter().map(|it| it.partition));
         let has_room = outbox::has_room(context, partitions, bytes.sum(), self.to.outbox_bytes);
         let queue = find(context, &self.queue)?;
@@ -157,7 +162,8 @@ impl StoreResults {
             let announced = stored.iter().map(|(it, started)| AnnouncedResult {
                 at: it.at,
                 token: it.token,
-                value: Some(it.value.clone()),
+                // Callers read an error from the topic.
+                value: it.error.is_none().then(|| it.value.clone()),
                 has_progress: it.has_progress,
                 times: JobTimes {
                     started: *started,
@@ -202,6 +208,7 @@ impl Destination {
             });
             let mut record = result.record();
             add_origin(&mut record, &result.key, *started);
+            add_error(&mut record, result.error.as_deref());
             builder.push(&record, now);
         }
         let codec = match self.compresses {

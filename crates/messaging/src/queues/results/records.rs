@@ -13,10 +13,12 @@ use pilgrimage_engine::queue::Token;
 
 const GENERATION: &str = "job-generation";
 const ATTEMPT: &str = "job-attempt";
-/// Results have these from cluster level 9.
+/// Results that were stored below cluster level 9 lack these three.
 const KEY: &str = "job-key";
 const KEY_BASE64: &str = "job-key-base64";
 const STARTED: &str = "job-started";
+/// From cluster level 10, why a job is done without a result. The record's value is then null.
+const ERROR: &str = "job-result-error";
 
 fn header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
     str::from_utf8(&record.headers.iter().find(|it| it.0 == name)?.1).ok()
@@ -35,8 +37,8 @@ pub(crate) fn result_key(id: &JobId) -> Bytes {
     format!("{id}/result").into()
 }
 
-/// Below cluster level 9, the idempotency key of the transaction that stores a result. All attempts share it, so that a coordinator can tell
-/// from a job's position whether its result is still on the way.
+/// The idempotency key of the transaction that stored a result at cluster level 8. One of those may still be unfinished, and
+/// the key lets a coordinator tell that from the job's position.
 pub(crate) fn transaction_key(token: Token) -> String {
     format!("job-result/{}", token.without_attempt())
 }
@@ -116,6 +118,15 @@ pub(crate) fn add_origin(result: &mut Record, key: &ShownKey, started: Option<Ti
             .headers
             .extend(value.map(|it| (name.into(), it.into())));
     }
+}
+
+pub(crate) fn add_error(result: &mut Record, error: Option<&str>) {
+    let header = error.map(|it| (ERROR.into(), it.to_owned().into()));
+    result.headers.extend(header);
+}
+
+pub(crate) fn error_of(result: &Record) -> Option<String> {
+    header(result, ERROR).map(str::to_owned)
 }
 
 pub(crate) fn started_at(result: &Record) -> Option<Timestamp> {

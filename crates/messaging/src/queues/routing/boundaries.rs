@@ -13,7 +13,7 @@ use crate::queues::{Queues, find};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
 
-/// Returns the spans in which the queue has no message left to deliver. From cluster level 6.
+/// Returns the spans in which the queue has no message left to deliver.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindFinishedSpans(GroupName, Vec<Span>);
 

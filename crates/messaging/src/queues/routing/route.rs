@@ -19,7 +19,7 @@ use pilgrimage_engine::queue::{Demand, Reservation, Stretch};
 /// The least time between two writes for partitions without a match. Until then, retention keeps their records.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Finishes the records that the stretches exclude. From cluster level 5.
+/// Finishes the records that the stretches exclude.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct SkipFiltered(GroupName, Vec<Stretch>);
 
@@ -132,6 +132,15 @@ impl Route {
             let queue = &self.subscriber.queue;
             queues.coordinators.request(queue, skip).await?;
         }
+        Ok(())
+    }
+
+    /// Finishes what the filter has excluded so far, for a subscriber that reserves nothing.
+    pub async fn skip_excluded(&mut self, queues: &Queues) -> Result<(), GroupError> {
+        self.collect(true).await;
+        let skip = self.take_stretches();
+        let queue = &self.subscriber.queue;
+        self.demand = queues.coordinators.request(queue, skip).await?;
         Ok(())
     }
 

@@ -21,8 +21,7 @@ use crate::FetchError;
 use crate::budget::{Budget, Holder};
 use pilgrimage_core::record::{RecordRef, partition_for_key};
 use pilgrimage_core::types::{
-    Capability, Compression, FetchPosition, Offset, Partition, ReadReplica, Timestamp, TopicId,
-    TopicName,
+    FetchPosition, Offset, Partition, ReadReplica, Timestamp, TopicId, TopicName,
 };
 
 const READ_BYTES: usize = 256 * 1024;
@@ -78,15 +77,6 @@ impl Reader {
         }
         homes.dedup_by_key(|home| home.0);
         Ok(homes)
-    }
-
-    /// Whether a rewritten batch of the topic counts as merged. Below level 8, a leader may mark all its copies of a key's
-    /// records as rewritten, so only the topic's present settings can tell.
-    pub fn merges_batches(&self, name: &TopicName) -> Result<bool, FetchError> {
-        let topic = self.heard_topic(name)?;
-        Ok(self.node.allows(Capability::UnmarkedCopies)
-            || topic.cleanup.compacts()
-            || topic.entry.settings.compression == Compression::Zstd)
     }
 
     /// Whether one node leads all partitions of the topic, so that their append times come from one clock.

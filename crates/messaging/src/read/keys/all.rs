@@ -1,4 +1,4 @@
-//! Finds the newest records of a key in all partitions of a topic, for a trace. From cluster level 6.
+//! Finds the newest records of a key in all partitions of a topic, for a trace.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -63,7 +63,7 @@ pub(crate) struct Searched {
     pub(crate) is_complete: bool,
     /// The error that ended the search.
     pub(crate) error: Option<String>,
-    /// The offset from which an open transaction hides records. Older versions ignore it.
+    /// The offset from which an open transaction hides records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) hidden_from: Option<Offset>,
 }

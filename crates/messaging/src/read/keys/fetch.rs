@@ -7,14 +7,12 @@ use super::index::{History, SoughtKey};
 use crate::FetchError;
 use crate::read::peer::FetchedAt;
 use crate::read::{Fetched, Reader};
-use pilgrimage_core::types::{
-    Capability, FetchPosition, LeaderEpoch, Offset, Partition, TopicName,
-};
+use pilgrimage_core::types::{FetchPosition, LeaderEpoch, Offset, Partition, TopicName};
 use pilgrimage_node::node::rpc::{Ask, FETCH_BYTES, NotLeader, PartitionKey, ask};
 use pilgrimage_node::partition::PartitionHandle;
 use pilgrimage_storage::ReadError;
 
-/// Fetches the records with the key that follows. From cluster level 7.
+/// Fetches the records with the key that follows.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct FetchKey {
     partition: PartitionKey,
@@ -74,7 +72,7 @@ impl Reader {
         };
         let (fetched, batches) = match served {
             Some(served) => served,
-            None if self.node.allows(Capability::KeyIndexes) => {
+            None => {
                 let request = |partition| FetchKey {
                     partition,
                     from: from.offset,
@@ -88,7 +86,6 @@ impl Reader {
                 self.budget.observe_read(&served.1);
                 served
             }
-            None => return Box::pin(self.fetch(topic, partition, from, max_bytes)).await,
         };
         let FetchedAt {
             next: offset,
@@ -138,8 +135,7 @@ impl Reader {
         // The object store may have tombstones that the disk had lost when it was indexed.
         let may_lack_tombstones = from.offset < log.horizon().purged && start < log.log_start();
         if may_lack_tombstones || !(start..end).contains(&from.offset) {
-            let batches = handle.read(from.offset, max_bytes).await?;
-            let batches = self.without_trimmed(handle, from.offset, batches).await?;
+            let batches = self.read_untrimmed(handle, from.offset, max_bytes).await?;
             return Ok(self.fetched(batches, from, end));
         }
         let history = History {

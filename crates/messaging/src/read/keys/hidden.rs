@@ -3,15 +3,15 @@
 use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 
+use crate::FetchError;
 use crate::read::Reader;
-use crate::{FetchError, From};
-use pilgrimage_core::types::{Capability, Offset, Partition, TopicName};
+use pilgrimage_core::types::{Offset, Partition, TopicName};
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::partition::PartitionHandle;
 use pilgrimage_storage::ReadError;
 
 /// Asks which keys occur between `since` and the high watermark, whatever becomes of their transactions. The keys
-/// follow, each after its length. From cluster level 5.
+/// follow, each after its length.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct FindHidden {
     partition: PartitionKey,
@@ -36,15 +36,12 @@ fn split_keys(mut body: Bytes) -> impl Iterator<Item = Bytes> {
 }
 
 impl Reader {
-    /// The end of all writes that were acknowledged before the call. Below level 5 it leaves out hidden records.
+    /// The end of all writes that were acknowledged before the call.
     pub(crate) async fn acknowledged_end(
         &self,
         topic: &TopicName,
         partition: Partition,
     ) -> Result<Offset, FetchError> {
-        if !self.node.allows(Capability::FinalCancellations) {
-            return self.resolve(topic, partition, From::Latest).await;
-        }
         Ok(self
             .find_hidden(topic, partition, Offset::ZERO, &[])
             .await?

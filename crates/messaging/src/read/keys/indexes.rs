@@ -24,7 +24,7 @@ use crate::budget::{Budget, Budgets, Decompression, Exhausted, Holder, Part, Sha
 use pilgrimage_core::record::Header;
 use pilgrimage_core::record::seal::derive;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, LeaderEpoch, Offset, Partition, TopicId};
+use pilgrimage_core::types::{LeaderEpoch, Offset, Partition, TopicId};
 use pilgrimage_node::node::Node;
 use pilgrimage_node::node::rpc::PartitionKey;
 use pilgrimage_node::partition::{ColdError, PartitionHandle};
@@ -331,7 +331,6 @@ impl KeyIndexes {
             // Encryption may have started, or the data key may have changed, since the search began.
             let may_write = || {
                 is_loaded
-                    && node.allows(Capability::KeyIndexes)
                     && !node.space().is_short()
                     && secret_of(&node, &handle).is_some_and(|now| now.tag == runs.secret.tag)
             };

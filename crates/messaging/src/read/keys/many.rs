@@ -1,4 +1,4 @@
-//! Looks up many keys at once in an internal topic that serves as a table of short texts. From cluster level 8.
+//! Looks up many keys at once in an internal topic that serves as a table of short texts.
 
 use std::sync::Arc;
 

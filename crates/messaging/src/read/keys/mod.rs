@@ -1,4 +1,4 @@
-//! Finds the latest value of a key for a lookup or a redrive, at the leader of the key's partition.
+//! Finds the latest value of a key for a lookup or a redrive, at the leader of each partition that is searched.
 
 pub(crate) mod all;
 pub(crate) mod fetch;
@@ -6,6 +6,7 @@ mod format;
 pub(crate) mod hidden;
 mod index;
 mod indexes;
+mod latest;
 pub(crate) mod many;
 mod plan;
 mod runs;
@@ -14,11 +15,13 @@ mod tests;
 
 pub(crate) use index::SoughtKey;
 pub(crate) use indexes::KeyIndexes;
+pub use latest::LEADER_SKEW_MS;
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use self::index::Index;
@@ -26,10 +29,10 @@ use self::indexes::Turn;
 use super::{Reader, RecordCursor, report_corrupt};
 use crate::FetchError;
 use pilgrimage_core::record::{
-    BatchBuilder, BatchError, Codec, Header, Producer, RecordRef, RedrivenCopy, StoredRecord,
-    partition_for_key,
+    Assignment, BatchBuilder, BatchError, Codec, Header, Producer, RecordRef, RedrivenCopy,
+    StoredRecord, assign, partition_for_key,
 };
-use pilgrimage_core::types::{Code, Offset, Partition, TopicName};
+use pilgrimage_core::types::{Code, Offset, Partition, Timestamp, TopicName};
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::node::{RouteError, Topic};
 use pilgrimage_node::partition::PartitionHandle;
@@ -67,7 +70,7 @@ impl LookupError {
 }
 
 /// Finds the last record with the key that follows. The response is its offset, followed by a batch of that
-/// one record.
+/// one record. The batch's append time is [`Last::written`], which older versions leave at zero and ignore.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct FindKey {
     partition: PartitionKey,
@@ -82,10 +85,10 @@ pub(crate) struct Search {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) waits: bool,
     /// Where the dead message was. The search then includes the object store, and does not pass over a redriven
-    /// copy at that position. Older binaries ignore it.
+    /// copy at that position.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) origin: Option<(Partition, Offset)>,
-    /// Whether the search includes the object store even without an origin. From cluster level 8.
+    /// Whether the search includes the object store even without an origin.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) in_any_tier: bool,
 }
@@ -97,13 +100,51 @@ ask!(
     Result<Result<Option<Offset>, FetchError>, NotLeader>
 );
 
+/// The last record of a key in one partition.
+struct Last {
+    partition: Partition,
+    stored: StoredRecord,
+    /// Orders it among the records of other partitions, as in a read with `key=`.
+    written: Timestamp,
+}
+
+/// When a record was appended. A merged batch has only the time of its latest part, so the record's own has to do.
+fn written_at(batch: &Header, own: Timestamp) -> Timestamp {
+    match batch.append_time {
+        Timestamp(0) => own,
+        appended if batch.may_be_merged() => own.min(appended),
+        appended => appended,
+    }
+}
+
+/// The record of a response to [`FindKey`].
+fn batch_of(stored: &StoredRecord, found_in: &Header) -> Option<Bytes> {
+    let mut builder = BatchBuilder::default();
+    builder.push(&stored.record, stored.timestamp);
+    let batch = builder.build(Codec::None, Producer::default())?;
+    let mut batch = BytesMut::from(Bytes::from(batch));
+    let place = Assignment {
+        topic_id: found_in.topic_id,
+        partition: found_in.partition,
+        leader_epoch: found_in.leader_epoch,
+        base_offset: stored.offset,
+        durable_at_append: Offset::ZERO,
+        append_time: written_at(found_in, stored.timestamp),
+        use_append_time: false,
+        prev_crc: 0,
+    };
+    assign(&mut batch, &place).ok()?;
+    Some(batch.freeze())
+}
+
+/// The last record with this key, and the header of its batch.
 fn search(
     index: &Index<'_>,
     handle: &PartitionHandle,
     turn: &Turn,
     key: &[u8],
     how: Search,
-) -> Result<Option<StoredRecord>, ReadError> {
+) -> Result<Option<(StoredRecord, Header)>, ReadError> {
     let (reader, origin) = (handle.reader(), how.origin);
     // Older nodes send only the origin.
     let in_any_tier = how.in_any_tier || origin.is_some();
@@ -119,9 +160,14 @@ fn search(
         true => turn.read_any_tier(handle, at, bytes),
         false => turn.read(|| reader.read(at, bytes)),
     };
+    let found_in = Cell::new(None);
     let counts = |batch: &Header, record: &RecordRef<'_>| {
-        origin == Some((handle.name().partition, record.offset))
-            || RedrivenCopy::of(batch, record).is_none_or(|copy| copy.replaces.is_some())
+        let counts = origin == Some((handle.name().partition, record.offset))
+            || !RedrivenCopy::of(batch, record).is_some_and(RedrivenCopy::is_skipped);
+        if counts {
+            found_in.set(Some(batch.clone()));
+        }
+        counts
     };
     // During a pass, compaction may remove the key's record in favour of one beyond the end of that pass.
     for _ in 0..PASSES {
@@ -129,7 +175,7 @@ fn search(
         found = index.find(&read, key, &counts, from..end)?.or(found);
         from = from.max(end);
     }
-    Ok(found)
+    Ok(found.zip(found_in.take()))
 }
 
 /// The key's partition under each partition count that the topic has had, the current one first.
@@ -147,44 +193,6 @@ pub(crate) fn partitions_of(topic: &Topic, key: &[u8]) -> Vec<Partition> {
 }
 
 impl Reader {
-    /// The last committed record with exactly this key, which may be a tombstone, and its partition.
-    pub(crate) async fn last_of_key(
-        &self,
-        topic: &Arc<Topic>,
-        key: &[u8],
-        partition: Option<Partition>,
-    ) -> Result<Option<(Partition, StoredRecord)>, FetchError> {
-        let partitions = partition.map_or_else(|| partitions_of(topic, key), |one| vec![one]);
-        self.last_among(topic, &partitions, key, Search::default())
-            .await
-    }
-
-    /// The last record with this key, which may be a tombstone. `partitions` are as from [`partitions_of`].
-    pub(crate) async fn last_among(
-        &self,
-        topic: &Arc<Topic>,
-        partitions: &[Partition],
-        key: &[u8],
-        how: Search,
-    ) -> Result<Option<(Partition, StoredRecord)>, FetchError> {
-        let key = Bytes::copy_from_slice(key);
-        let mut latest: Option<(Partition, StoredRecord)> = None;
-        for (at, &partition) in partitions.iter().enumerate() {
-            // If the key has left a partition and returned, its record there may be from either time.
-            if let Some((found_in, _)) = &latest
-                && !partitions[at..].contains(found_in)
-            {
-                break;
-            }
-            let last = self.last_with_key(topic, partition, &key, how).await?;
-            let time = latest.as_ref().map(|(_, record)| record.timestamp);
-            if let Some(record) = last.filter(|record| time < Some(record.timestamp)) {
-                latest = Some((partition, record));
-            }
-        }
-        Ok(latest)
-    }
-
     pub(crate) async fn compacted_topic(
         &self,
         name: &TopicName,
@@ -208,7 +216,7 @@ impl Reader {
         partition: Partition,
         key: &Bytes,
         how: Search,
-    ) -> Result<Option<StoredRecord>, FetchError> {
+    ) -> Result<Option<Last>, FetchError> {
         topic.check_partition(partition)?;
         let found = self.node.at_leader(
             topic,
@@ -221,12 +229,17 @@ impl Reader {
         let Some(offset) = offset? else {
             return Ok(None);
         };
+        let header = Header::parse(&batch);
         let cursor = RecordCursor::open(self.decompression(), batch).await;
         let record = cursor
             .first_from(Offset::ZERO)
             .and_then(|first| first.ok_or(BatchError::Malformed))
             .map_err(|cause| report_corrupt(&topic.entry.name, partition, offset, cause))?;
-        Ok(Some(StoredRecord { offset, ..record }))
+        Ok(Some(Last {
+            partition,
+            written: header.map_or(record.timestamp, |it| written_at(&it, record.timestamp)),
+            stored: StoredRecord { offset, ..record },
+        }))
     }
 
     async fn find_key_here(
@@ -273,11 +286,8 @@ impl Reader {
             });
         match found.await {
             Ok(None) => Ok((Ok(None), Bytes::new())),
-            Ok(Some(stored)) => {
-                let mut builder = BatchBuilder::default();
-                builder.push(&stored.record, stored.timestamp);
-                let batch = builder.build(Codec::None, Producer::default());
-                let batch = batch.map(Bytes::from).unwrap_or_default();
+            Ok(Some((stored, found_in))) => {
+                let batch = batch_of(&stored, &found_in).unwrap_or_default();
                 Ok((Ok(Some(stored.offset)), batch))
             }
             Err(ReadError::Closed | ReadError::OutOfRange { .. }) => Err(NotLeader::default()),

@@ -13,14 +13,15 @@ use std::ops::Range;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::cache::ReadCache;
 use super::peer::{Fetch, FetchedAt};
-use super::{Fetched, Reader};
+use super::{Amount, Fetched, Reader};
 use crate::FetchError;
 use crate::budget::Holder;
 use pilgrimage_core::record::{Batch, Header};
 use pilgrimage_core::tasks::{boxed, bulk};
 use pilgrimage_core::tuning::threshold;
-use pilgrimage_core::types::{Capability, Offset, Partition, TopicName};
+use pilgrimage_core::types::{Offset, Partition, TopicName};
 use pilgrimage_node::node::rpc::{Ask, FETCH_BYTES, NotLeader, PartitionKey, ask, bare};
 use pilgrimage_node::partition::{PartitionHandle, RecordsVersion};
 
@@ -33,7 +34,7 @@ const LARGE_BATCH_BYTES: u32 = 8 * 1024;
 /// A read is sparse if it wants fewer than one in so many records of a batch.
 const SPARSENESS: u64 = 16;
 
-/// The request of [`Reader::fetch_sparse`]. From cluster level 8.
+/// The request of [`Reader::fetch_sparse`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct FetchSparse {
     key: PartitionKey,
@@ -53,6 +54,17 @@ ask!(
 pub(crate) struct Wanted(pub(crate) Vec<Range<Offset>>);
 
 impl Wanted {
+    /// A single range.
+    pub(crate) fn range(offsets: Range<Offset>) -> Self {
+        Self(std::iter::once(offsets).collect())
+    }
+
+    /// What a read of all offsets from the first to the last asks for.
+    fn amount(&self, max_bytes: usize) -> Amount {
+        let end = self.0.last().map_or(0, |range| range.end.0);
+        Amount::part(max_bytes, end.saturating_sub(self.start().0))
+    }
+
     fn start(&self) -> Offset {
         self.next(Offset::ZERO).unwrap_or(Offset::ZERO)
     }
@@ -103,9 +115,10 @@ struct Gathered {
     to_split: Option<(Batch, RecordsVersion)>,
 }
 
-/// Reads pieces where there are some, and the log elsewhere. It stops at whatever it cannot read, because an ordinary
+/// Reads the cache or pieces where they have an offset, and the log elsewhere. It stops at whatever it cannot read, because an ordinary
 /// fetch reports that. Blocking.
 fn gather(
+    cache: &ReadCache,
     split: &SplitBatches,
     handle: &PartitionHandle,
     wanted: &Wanted,
@@ -117,6 +130,13 @@ fn gather(
         && let Some(from) = wanted.next(at)
         && let Some(version) = handle.version_at(from)
     {
+        if let Some(batch) = cache.get(handle, from, Amount::part(1, 1))
+            && let Ok(header) = Header::parse(&batch)
+        {
+            found.batches.extend_from_slice(&batch);
+            at = header.end_offset();
+            continue;
+        }
         if let Some(end) = split.read(key, from, version, &mut found.batches) {
             at = end;
             continue;
@@ -168,9 +188,6 @@ impl Reader {
         {
             return fetched;
         }
-        if !self.node.allows(Capability::SparseReads) {
-            return Box::pin(self.fetch(topic, partition, wanted.start(), max_bytes)).await;
-        }
         let request = |key| FetchSparse {
             key,
             wanted: wanted.clone(),
@@ -212,30 +229,37 @@ impl Reader {
         max_bytes: usize,
     ) -> Result<Result<Fetched, FetchError>, NotLeader> {
         let (key, from) = (PartitionKey::of(handle), wanted.start());
-        if 1 < wanted.0.len() || self.split_batches.has_pieces(key, from) {
-            let end = match self.end_of_read(handle, from.into()).await? {
-                Ok(Some(end)) => end,
-                Ok(None) => return Ok(Ok(self.fetched(Bytes::new(), from.into(), from))),
-                Err(error) => return Ok(Err(error)),
-            };
-            self.learn_missed_trims(handle).await;
-            let (split, partition) = (self.split_batches.clone(), handle.clone());
-            let (wanted, holder) = (wanted.clone(), Holder::current());
-            let gathering =
-                handle.read_with(from, move || gather(&split, &partition, &wanted, &holder));
-            let found = gathering.await.unwrap_or_default();
+        let end = match self.end_of_read(handle, from.into()).await? {
+            Ok(Some(end)) => end,
+            Ok(None) => return Ok(Ok(self.fetched(Bytes::new(), from.into(), from))),
+            Err(error) => return Ok(Err(error)),
+        };
+        self.learn_missed_trims(handle).await;
+        let fetched = |batches| Ok(Ok(self.fetched(batches, from.into(), end)));
+        let (amount, is_scattered) = (wanted.amount(max_bytes), 1 < wanted.0.len());
+        if !is_scattered && let Some(batches) = self.cache.get(handle, from, amount) {
+            return fetched(batches);
+        }
+        if is_scattered || self.split_batches.has_pieces(key, from) {
+            let (cache, split) = (self.cache.clone(), self.split_batches.clone());
+            let (partition, wanted, holder) = (handle.clone(), wanted.clone(), Holder::current());
+            let gathering = move || gather(&cache, &split, &partition, &wanted, &holder);
+            let found = handle.read_with(from, gathering).await.unwrap_or_default();
             if let Some((batch, version)) = found.to_split {
                 self.split(handle, batch, version).await;
             }
             if !found.batches.is_empty() {
-                return Ok(Ok(self.fetched(found.batches.into(), from.into(), end)));
+                return fetched(found.batches.into());
             }
         }
         // Before the read, so that old records never get the version of a rewrite.
         let version = handle.version_at(from);
-        let fetched = self.fetch_here(handle, from.into(), max_bytes).await?;
-        if let (Ok(fetched), Some(version)) = (&fetched, version)
-            && let Ok(batch) = Batch::take(&mut fetched.batches.clone())
+        let read = match self.read_untrimmed(handle, from, max_bytes).await {
+            Ok(read) => read,
+            Err(error) => return self.failed(handle, from, error).map(Err),
+        };
+        if let Some(version) = version
+            && let Ok(batch) = Batch::take(&mut read.clone())
             && wanted.is_sparse_in(&batch.header)
             && self
                 .split_batches
@@ -243,7 +267,7 @@ impl Reader {
         {
             self.split(handle, batch, version).await;
         }
-        Ok(fetched)
+        fetched(self.cache.keep(handle, version, from, amount, read).await)
     }
 
     #[boxed]

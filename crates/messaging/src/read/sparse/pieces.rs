@@ -281,7 +281,7 @@ mod tests {
     fn no_record_becomes_a_redriven_copy() {
         let topic = batch(Codec::None, jobs(1)).header.topic_id;
         let record = Record::text("x".repeat(2000));
-        let marked = RedrivenCopy::mark(&record, topic, &"jobs".parse().unwrap(), None);
+        let marked = RedrivenCopy::mark(&record, topic, &"jobs".parse().unwrap());
         let batch = batch(Codec::None, [record, marked].into_iter());
         assert!(Pieces::write(file(&Gauge::new(0)), &batch, false).is_none());
     }

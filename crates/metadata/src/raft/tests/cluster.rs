@@ -23,6 +23,18 @@ mod divergence;
 /// Longer than anything here takes, however busy the machine is.
 const PATIENCE: Duration = Duration::from_secs(30);
 
+async fn promote(store: &Store, id: NodeId) -> Result<(), MembershipError> {
+    store
+        .set_voters(&store.status().voters | &BTreeSet::from([id]))
+        .await
+}
+
+async fn demote(store: &Store, id: NodeId) -> Result<(), MembershipError> {
+    store
+        .set_voters(&store.status().voters - &BTreeSet::from([id]))
+        .await
+}
+
 #[derive(Default)]
 struct Wires {
     stores: BTreeMap<NodeId, Store>,
@@ -166,7 +178,7 @@ impl Cluster {
             ..StoreOptions::default()
         };
         let path = place.path().join("metadata.db");
-        let store = Store::open_member(&path, options).await?;
+        let store = Store::open_with(&path, crate::database::options(&path), options).await?;
         wire.own.set(store.node()).unwrap();
         let mut wires = self.wires.lock().unwrap();
         wires.stores.insert(store.node(), store.clone());
@@ -238,7 +250,7 @@ impl Cluster {
             if !leader.status().learners.contains(&id) {
                 leader.add_learner(id, "somewhere").await.ok()?;
             }
-            leader.promote([id]).await.ok()
+            promote(leader, id).await.ok()
         };
         until("a voter", add).await;
     }
@@ -478,17 +490,17 @@ async fn m9_members_come_and_go_one_at_a_time_and_never_too_many() {
     );
     let ids: Vec<NodeId> = cluster.members.iter().map(|member| member.id).collect();
     assert_eq!(
-        cluster.store(1).demote([ids[2]]).await,
+        demote(cluster.store(1), ids[2]).await,
         Err(MembershipError::NotLeader(Some(ids[0])))
     );
     assert_eq!(
-        leader.promote([NodeId(1)]).await,
+        promote(&leader, NodeId(1)).await,
         Err(MembershipError::NotMember(NodeId(1)))
     );
 
     // With one of three dead, the other two are needed; also when it died this very moment.
     cluster.kill(2).await;
-    let refused = leader.demote([ids[1]]).await.unwrap_err();
+    let refused = demote(&leader, ids[1]).await.unwrap_err();
     assert_eq!(
         refused,
         MembershipError::NoMajority {
@@ -499,7 +511,7 @@ async fn m9_members_come_and_go_one_at_a_time_and_never_too_many() {
 
     leader.apply(create(1)).await.unwrap();
     for id in [ids[2], ids[1]] {
-        leader.demote([id]).await.unwrap();
+        demote(&leader, id).await.unwrap();
         leader.remove_learner(id).await.unwrap();
     }
     assert_eq!(leader.status().voters, [ids[0]].into());

@@ -19,7 +19,7 @@ use crate::controller::peer_probe::{FEW, neighbours};
 use crate::node::Node;
 use crate::node::rpc::ask;
 use pilgrimage_core::replication::slow::{Delays, HUNG_MS, Window};
-use pilgrimage_core::types::{Capability, NodeId};
+use pilgrimage_core::types::NodeId;
 
 /// A peer that takes longer is unreachable, not slow.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -183,9 +183,6 @@ impl Peers {
     /// The peers that get a request now. The controller exchanges delays with every node.
     fn due(&mut self, local: &Node) -> Vec<NodeId> {
         let (view, controller) = (local.view(), *local.store().leader().borrow());
-        if !view.catalog.allows(Capability::SlowNodes) {
-            return Vec::new();
-        }
         if self.near.0 != view.applied {
             self.near = (view.applied, neighbours(&view, local.id()));
         }

@@ -14,7 +14,7 @@ use crate::controller::control_loop::begin;
 use crate::node::rpc::{PartitionKey, ask};
 use crate::node::{Node, is_active};
 use pilgrimage_core::replication::slow::{self, Cause, Delays, HUNG_MS, Holds, Recovery, Slowness};
-use pilgrimage_core::types::{Capability, NodeId};
+use pilgrimage_core::types::NodeId;
 use pilgrimage_metadata::{CatalogEdit, NodeEntry, View};
 
 /// How long a slow leader may take to hand over, before the hold is proposed without it.
@@ -74,7 +74,7 @@ impl Referee {
         let local = controller.node.clone();
         let (holds, delays) = (view.catalog.holds(), controller.slow_nodes.delays());
         self.held = holds.nodes();
-        if !view.catalog.allows(Capability::SlowNodes) || holds.is_empty() && delays.len() < 2 {
+        if holds.is_empty() && delays.len() < 2 {
             return;
         }
         let verdicts = self.verdicts(&local, view, &delays);
@@ -158,11 +158,10 @@ impl Referee {
             delays.is_some_and(|it| node.status.is_live() || HUNG_MS <= it.flushing_ms)
         };
         let judged = view.nodes().filter(is_judged);
-        let knows_faults = view.catalog.allows(Capability::DiskFaults);
         let verdict = |id| {
             let slowness = slow::judge(id, delays, round_trip_ms);
             let slowness = slowness.filter(|it| it.cause != Cause::Network || !is_catching_up(id));
-            slowness.or_else(|| slow::disk_fault(id, delays).filter(|_| knows_faults))
+            slowness.or_else(|| slow::disk_fault(id, delays))
         };
         judged.map(|node| (node.id, verdict(node.id))).collect()
     }

@@ -1,4 +1,4 @@
-//! The file in which a node saves cluster time for its next start. Older versions ignore it.
+//! The file in which a node saves cluster time for its next start.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;

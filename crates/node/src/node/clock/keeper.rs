@@ -48,7 +48,6 @@ pub struct SharedTime {
     /// False for a guess, by which nothing is deleted.
     pub is_agreed: bool,
     pub hold: Option<Hold>,
-    /// Older versions ignore it.
     #[serde(default, skip_serializing_if = "Jumps::is_empty")]
     pub jumps: Jumps,
 }
@@ -87,6 +86,8 @@ pub(super) struct Keeper {
     /// None until the node has any time.
     offset: Option<i64>,
     is_agreed: bool,
+    /// Whether this controller has found no node with a time, so that the whole cluster has started.
+    pub(super) has_begun: bool,
     /// With the running time at which its `left_ms` was true.
     hold: Option<(Hold, i64)>,
     /// Unlike the hold, an operator cannot end them.
@@ -192,8 +193,15 @@ impl Keeper {
         match (agreed, self.saved) {
             (Some(agreed), _) if self.is_agreed => self.follow(agreed, majority == 1, at),
             (Some(agreed), Some(saved)) => {
-                (self.offset, self.is_agreed) = (Some(agreed), true);
+                (self.offset, self.is_agreed, self.has_begun) = (Some(agreed), true, true);
                 self.set_hold(saved.and_then(|saved| saved.hold_at(agreed, at)), at);
+                // Time that seems to have gone back cannot be downtime.
+                let now = at.time_at(agreed);
+                if let Some(saved) =
+                    saved.filter(|it| TOLERANCE_MS < it.time.0.saturating_sub(now.0))
+                {
+                    self.jumps.push(saved.time, now);
+                }
             }
             (None, Some(saved)) if self.offset.is_none() && majority <= clocks.len() => {
                 if GUESS_AFTER_MS <= at.running - *self.waiting_since.get_or_insert(at.running) {

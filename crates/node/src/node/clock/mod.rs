@@ -127,9 +127,14 @@ impl ClusterClock {
         self.opened.elapsed()
     }
 
-    /// When a node last ran on this storage. None if it is new, or known to be restored.
-    pub fn last_run(&self) -> Option<Timestamp> {
+    /// When a node last ran on this storage. None if it is new.
+    pub(crate) fn last_run(&self) -> Option<Timestamp> {
         self.last_run.get().copied()
+    }
+
+    /// Whether cluster time began on this node, as it does on the first controller after a start of the whole cluster.
+    pub(crate) fn has_begun_time(&self) -> bool {
+        self.with(|keeper, _| keeper.has_begun)
     }
 
     /// Reads the saved time. Data of older versions has none, and uses the time of its `last_append`.
@@ -146,9 +151,7 @@ impl ClusterClock {
         }));
         if let Some(saved) = &mut saved {
             saved.is_restored |= is_copy;
-            if !saved.is_restored {
-                let _ = self.last_run.set(saved.time);
-            }
+            let _ = self.last_run.set(saved.time);
         }
         self.change(|keeper, _| keeper.load(saved));
     }

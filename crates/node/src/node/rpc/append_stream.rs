@@ -1,4 +1,4 @@
-//! Forwards the small appends of all partitions to a leader's node on one stream, from cluster level 3.
+//! Forwards the small appends of all partitions to a leader's node on one stream.
 //!
 //! Forwarding costs mostly per message. A frame therefore carries every append that waits, and a frame back every
 //! response that is ready. Responses come in any order, so a partition that cannot commit holds up no other.
@@ -19,7 +19,7 @@ use super::client::{AskError, Peering, REQUEST_TIMEOUT};
 use super::frames::{Messages, StreamError, body, frame};
 use super::{Append, Ask};
 use pilgrimage_cluster::Lane;
-use pilgrimage_core::types::{Capability, NodeId};
+use pilgrimage_core::types::NodeId;
 
 pub const APPEND_STREAM: &str = "/partition/append-stream";
 /// Most bytes of an append on the stream. A larger one is a request of its own.
@@ -55,12 +55,11 @@ struct Queued {
 #[derive(Debug, Default)]
 pub(super) struct AppendStreams(ArcSwap<BTreeMap<NodeId, mpsc::Sender<Queued>>>);
 
-impl Peering {
-    pub(super) fn suits_stream(&self, batches: &[Bytes]) -> bool {
-        batches.iter().map(Bytes::len).sum::<usize>() <= APPEND_BYTES
-            && self.view.borrow().catalog.allows(Capability::AppendStream)
-    }
+pub(super) fn suits_stream(batches: &[Bytes]) -> bool {
+    batches.iter().map(Bytes::len).sum::<usize>() <= APPEND_BYTES
+}
 
+impl Peering {
     pub(super) async fn append_on_stream(
         &self,
         node: NodeId,

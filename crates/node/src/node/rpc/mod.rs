@@ -35,12 +35,13 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::partition::{AppendError, Appended, MaintainError, PartitionHandle, released};
+use super::Claim;
+use crate::partition::{AppendError, Appended, MaintainError, PartitionHandle};
 use pilgrimage_cluster::Lane;
 use pilgrimage_core::types::{Acks, LeaderEpoch, NodeId, Offset, Partition, TopicId};
 
 /// A [`MaintainError`] between nodes.
-pub type SentMaintainError = PeerError<MaintainError, released::MaintainError>;
+pub type SentMaintainError = PeerError<MaintainError>;
 
 /// A question, its place and its answer.
 pub trait Ask: Serialize + DeserializeOwned + Send + Sync + 'static {
@@ -64,7 +65,6 @@ pub trait Ask: Serialize + DeserializeOwned + Send + Sync + 'static {
     }
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! ask {
     ($request:ty, $path:literal, $lane:ident, $answer:ty) => {
@@ -113,6 +113,9 @@ pub struct Append {
     pub acks: Acks,
     pub expected: Option<Offset>,
     pub lengths: Vec<u32>,
+    /// From cluster level 10.
+    #[serde(default, skip_serializing_if = "Claim::is_new_work")]
+    pub claim: Claim,
 }
 
 impl Ask for Append {
@@ -127,29 +130,13 @@ impl Ask for Append {
         node: NodeId,
         bytes: &[Bytes],
     ) -> Result<(Self::Answer, Bytes), AskError> {
-        match peering.suits_stream(bytes) {
+        match append_stream::suits_stream(bytes) {
             true => peering.append_on_stream(node, self, bytes).await.map(bare),
             // Boxed, so that the future of a small append is small.
             false => Box::pin(peering.ask(node, self, bytes)).await,
         }
     }
 }
-
-/// Appends of several requests with `acks=all`, each with the lengths of its batches; all the batches follow. Each
-/// is appended or refused by itself. Only older binaries send it, below cluster level 3.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Appends {
-    pub key: PartitionKey,
-    pub lengths: Vec<Vec<u32>>,
-}
-
-ask!(
-    Appends,
-    "/partition/appends",
-    Bulk,
-    Vec<<Append as Ask>::Answer>,
-    false
-);
 
 /// Bytes of one answer with records.
 pub const FETCH_BYTES: usize = 16 * 1024 * 1024;

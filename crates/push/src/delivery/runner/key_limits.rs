@@ -7,7 +7,6 @@ use std::time::Duration;
 use super::Runner;
 use crate::pending::Delivery;
 use crate::webhook::lineup::Turn;
-use pilgrimage_core::types::Capability;
 use pilgrimage_engine::queue::{Action, Token};
 
 /// The keys that are remembered besides two for each message, which that message's memory covers.
@@ -144,10 +143,7 @@ impl Runner {
     /// out for long, so they wait in the queue instead. In a key mode, a key has only one here.
     fn return_untried(&mut self) {
         let settings = &self.definition.settings;
-        if settings.fairness.has_limits()
-            && !(settings.key_ordered || settings.latest_per_key)
-            && self.subscriptions.node.allows(Capability::LastingLimits)
-        {
+        if settings.fairness.has_limits() && !(settings.key_ordered || settings.latest_per_key) {
             let earlier = self.actions.len();
             self.end_waiting(|it| {
                 (it.key.is_some() && !it.was_sent).then_some(Action::Release { delay_ms: None })

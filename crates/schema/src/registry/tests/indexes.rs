@@ -80,19 +80,19 @@ fn decoded(store: &Store, index: usize, payload: &[u8]) -> String {
 }
 
 #[test]
-fn a_schema_from_before_level_6_keeps_its_text_and_decodes_both_numberings() {
+fn a_schema_stored_without_a_numbering_keeps_its_text_and_decodes_both_numberings() {
     for normalize in [false, true] {
         let request = Requested {
             normalize,
             ..protobuf(ORDER)
         };
-        let mut store = Store(BTreeMap::new(), Level(5));
+        let mut store = Store::default();
+        store.submit(&request).unwrap();
+        store.0.retain(|key, _| !key.contains("numbering"));
         let registered = store.submit(&request).unwrap();
         assert!(registered.definition.schema.contains("map<"));
         assert!(store.0.keys().all(|key| !key.contains("numbering")));
 
-        store.1 = Level(6);
-        assert_eq!(store.submit(&request).as_ref(), Ok(&registered));
         let subject = name("other");
         let shared = store.submit(&Requested { subject, ..request }).unwrap();
         assert_eq!(shared.definition, registered.definition);

@@ -87,10 +87,6 @@ fn only_an_import_takes_an_invalid_schema_and_its_records_decode() {
         let refused = Store::default().register("s", definition.clone());
         assert_eq!(refused, Err(RegistryError::INVALID_SCHEMA));
         let mut store = Store::importing();
-        store.1 = Level(2);
-        let early = store.import("s", definition.clone(), Some((1, 1)));
-        assert_eq!(early, Err(RegistryError::NOT_PERMITTED));
-        store.1 = Level(3);
         assert_eq!(
             store.import("s", definition.clone(), Some((1, 1))),
             Ok((1, 1))
@@ -125,18 +121,6 @@ fn an_imported_subject_evolves_with_the_invalid_names_that_it_has() {
 }
 
 #[test]
-fn a_pattern_that_older_nodes_refuse_waits_for_level_3() {
-    let mut store = Store(BTreeMap::new(), Level(2));
-    let pattern =
-        |text| SchemaDefinition::new(SchemaType::Json, json!({"pattern": text}).to_string());
-    assert_eq!(store.register("a", pattern(r"[\w.-]")), Ok((1, 1)));
-    assert_eq!(
-        store.register("b", pattern(r"[\w-.]")),
-        Err(RegistryError::NOT_PERMITTED)
-    );
-}
-
-#[test]
 fn top_level_bytes_have_no_length() {
     let mut store = Store::default();
     let decimal = json!({"type": "bytes", "logicalType": "decimal", "precision": 4, "scale": 2});
@@ -162,9 +146,10 @@ fn top_level_bytes_have_no_length() {
 
 #[test]
 fn bytes_that_an_older_release_stored_with_a_length_still_decode() {
-    let mut store = Store(BTreeMap::new(), Level(2));
+    let mut store = Store::default();
     store.register("s", avro(json!("bytes"))).unwrap();
-    store.1 = Level(3);
+    // Release 6db1ad5 did not store this mark.
+    store.0.retain(|key, _| !key.contains("bare"));
     store.delete("s", false).unwrap();
     store.delete("s", true).unwrap();
     assert_eq!(store.register("s", avro(json!("bytes"))), Ok((1, 1)));

@@ -11,16 +11,7 @@ use super::*;
 use crate::{CompatibilityLevel, Compiled, RegistryMode, SchemaReference, SchemaType, limits};
 
 #[derive(Default)]
-struct Store(BTreeMap<String, Arc<str>>, Level);
-
-/// The cluster level.
-struct Level(u32);
-
-impl Default for Level {
-    fn default() -> Self {
-        Self(6)
-    }
-}
+struct Store(BTreeMap<String, Arc<str>>);
 
 impl Entries for Store {
     fn value(&self, key: &str) -> Option<&str> {
@@ -37,14 +28,6 @@ impl Entries for Store {
         } else {
             Box::new(entries)
         }
-    }
-
-    fn allows_extended_schemas(&self) -> bool {
-        3 <= self.1.0
-    }
-
-    fn allows_numbering(&self) -> bool {
-        6 <= self.1.0
     }
 }
 

@@ -63,11 +63,11 @@ fn followers_wait_for_the_leaders_assignment_which_is_stored_with_their_replies(
         [(1, A, vec![A, B, C]), (1, A, vec![])]
     );
     let b = it.sync(B, 1, &[(B, "from a follower")]);
-    assert_eq!((it.reply(b), it.wholes), (None, 0));
+    assert_eq!((it.reply(b), it.extra_writes), (None, 0));
     assert_eq!(it.heartbeat(C, 1), Ok(()));
     let a = it.sync(A, 1, &[(A, "0"), (B, "1"), (MemberId(9), "2")]);
     assert_eq!(
-        (it.reply(a), it.reply(b), it.wholes),
+        (it.reply(a), it.reply(b), it.extra_writes),
         (synced("0"), synced("1"), 1)
     );
     it.fail_over();

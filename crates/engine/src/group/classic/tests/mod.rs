@@ -94,7 +94,8 @@ struct Coordinator {
     now: u64,
     tickets: u64,
     replies: BTreeMap<Ticket, Reply>,
-    wholes: usize,
+    /// How often more than an offset was stored: the whole group, or the details of a commit.
+    extra_writes: usize,
 }
 
 impl Coordinator {
@@ -116,13 +117,15 @@ impl Coordinator {
     fn run<T>(&mut self, request: impl FnOnce(&mut ClassicGroup<'_>) -> T) -> T {
         let mut group = ClassicGroup::new(&mut self.group, self.now);
         let response = request(&mut group);
-        group.store_details_whole();
         let effects = group.finish();
+        self.extra_writes += usize::from(effects.store || !effects.details.is_empty());
         if effects.store {
-            self.wholes += 1;
             self.log = serde_json::from_slice(&serde_json::to_vec(&self.group).unwrap()).unwrap();
         } else {
             effects.changes.iter().for_each(|it| self.log.apply(it, 0));
+            for (topic, partition, commit) in &effects.details {
+                apply_details(&mut self.log, *topic, *partition, commit);
+            }
         }
         assert_eq!(self.group, self.log, "memory and log differ");
         for (ticket, reply) in effects.replies {

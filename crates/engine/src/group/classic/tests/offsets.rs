@@ -102,9 +102,9 @@ fn a_commit_without_a_generation_needs_an_empty_group() {
 }
 
 #[test]
-fn metadata_stays_with_its_offset_and_only_a_change_of_it_stores_the_whole_group() {
+fn metadata_stays_with_its_offset_and_only_a_change_of_it_is_stored() {
     let mut it = Coordinator::stable(&[(A, dynamic())]);
-    for (offset, metadata, wholes) in [
+    for (offset, metadata, extra_writes) in [
         (1, "", 1),
         (2, "x", 2),
         (3, "x", 2),
@@ -114,8 +114,8 @@ fn metadata_stays_with_its_offset_and_only_a_change_of_it_stores_the_whole_group
         it.commit(&sender(A, 1), offset, metadata).unwrap();
         it.fail_over();
         assert_eq!(
-            (it.committed(), it.wholes),
-            (Some(committed(offset, metadata)), wholes)
+            (it.committed(), it.extra_writes),
+            (Some(committed(offset, metadata)), extra_writes)
         );
     }
     it.run(|group| group.leave(&[leaving(A)]));
@@ -171,7 +171,7 @@ fn epochs_and_negative_offsets_are_stored_and_an_unchanged_epoch_costs_nothing()
             .unwrap_or_default();
         crate::group::classic::commits_in(&it.log, ORDERS, &offsets).remove(&(ORDERS, FIRST))
     };
-    for (offset, leader_epoch, wholes) in [
+    for (offset, leader_epoch, extra_writes) in [
         (4, 7, 1),
         (5, 7, 0),
         (-2, -1, 1),
@@ -184,14 +184,14 @@ fn epochs_and_negative_offsets_are_stored_and_an_unchanged_epoch_costs_nothing()
             leader_epoch,
             metadata: String::new(),
         };
-        let (commits, before) = ([((ORDERS, FIRST), commit.clone())].into(), it.wholes);
+        let (commits, before) = ([((ORDERS, FIRST), commit.clone())].into(), it.extra_writes);
         assert_eq!(
             it.run(|group| group.commit(&sender(A, 1), &commits)),
             Ok(())
         );
         assert_eq!(
-            (read(&it), it.wholes - before),
-            ((offset != -1).then_some(commit), wholes)
+            (read(&it), it.extra_writes - before),
+            ((offset != -1).then_some(commit), extra_writes)
         );
     }
     it.log

@@ -686,8 +686,7 @@ impl History {
                         || message.kind == CandidateKind::Tombstone
                 }
                 Outcome::Expired => message.is_trimmed,
-                Outcome::Replaced if queue.stores_reasons => message.may_be_replaced(),
-                Outcome::Replaced => message.may_vanish(),
+                Outcome::Replaced => message.may_be_replaced(),
                 Outcome::Skipped => message.truth == Truth::Gone,
             };
             if !is_true {

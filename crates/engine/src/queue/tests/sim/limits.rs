@@ -9,7 +9,7 @@ pub(super) struct Limits {
     all: BTreeSet<Place>,
     keys: BTreeMap<Place, u64>,
     starts: BTreeMap<u32, u64>,
-    /// Below level 8, the messages that were tracked without a key when the queue became fair.
+    /// In a queue without a budget, the messages that were tracked without a key when it became fair.
     unlimited: BTreeSet<Place>,
     /// When each key last got a delivery from this coordinator, and how long it must wait after that.
     delivered: BTreeMap<u64, (u64, u64)>,
@@ -51,7 +51,7 @@ impl Limits {
             *wait = interval_ms(fairness).min(*wait);
         }
         self.any_delivered.1 = spacing_ms(fairness.rate).min(self.any_delivered.1);
-        if !queue.knows_keys() && queue.agenda.level < LEVEL {
+        if !queue.knows_keys() && !queue.agenda.stores_parking() {
             let tracked = self.keys.keys().filter(|place| {
                 let share = queue.share(Slot(0, place.0));
                 share

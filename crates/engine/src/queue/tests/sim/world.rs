@@ -65,7 +65,6 @@ pub(super) struct World {
     transactions: u128,
     history: History,
     parking: Option<ParkingBudget>,
-    level: u32,
     changes_limits: bool,
     /// Whether consumers snooze, running messages are cancelled, and the whole queue has limits.
     has_jobs: bool,
@@ -105,7 +104,8 @@ impl World {
             budget.covers_tracked = rng.percent(40);
             budget
         });
-        let level = [5, 6, 7, LEVEL, LEVEL, LEVEL][rng.below(6) as usize];
+        // Tests name seeds, which stand for other runs if a draw is added or removed here.
+        let may_have_limits = 2 <= rng.below(6);
         let has_runs = !is_plain && settings.key_ordered && !latest_per_key && rng.percent(50);
         // The messages then lie in two blocks of parked offsets.
         let first = if !is_plain && rng.percent(50) {
@@ -132,11 +132,9 @@ impl World {
             told.max_deliveries += 1;
         }
         let queue = Queue::new(1, told, &shapes(TOPIC, partitions), &[]).unwrap();
-        let mut queue = queue
-            .with_latest_per_key(latest_per_key)
-            .with_outcomes(level);
+        let mut queue = queue.with_latest_per_key(latest_per_key).with_outcomes();
         queue.set_filtered(router.is_some());
-        let changes_limits = mutant.is_none() && 7 <= level && rng.percent(50);
+        let changes_limits = mutant.is_none() && may_have_limits && rng.percent(50);
         Self {
             changes_limits,
             has_jobs: false,
@@ -160,7 +158,6 @@ impl World {
             transactions: 0,
             history,
             parking,
-            level,
             has_runs,
             first,
             keys,
@@ -174,7 +171,7 @@ impl World {
         shrink(THRESHOLDS.map(|(name, least)| (name, least + self.rng.below(3))));
         let mut budget = parking::budget([32, 100, 200][self.rng.below(3) as usize], 1);
         budget.covers_tracked = self.rng.percent(50);
-        (self.parking, self.level, self.changes_limits) = (Some(budget), LEVEL, true);
+        (self.parking, self.changes_limits) = (Some(budget), true);
         self
     }
 
@@ -291,7 +288,7 @@ impl World {
             self.commit()?;
         }
         if let Some(budget) = &self.parking {
-            self.queue.allow_parking(budget, self.level);
+            self.queue.allow_parking(budget);
         }
         self.limits.on_change(&self.queue, fairness);
         self.queue.set_fairness(fairness);
@@ -376,7 +373,7 @@ impl World {
     fn prepare_reservation(&mut self, is_reliable: bool) -> Result<bool, String> {
         self.filter(is_reliable)?;
         if let Some(budget) = &self.parking {
-            self.queue.allow_parking(budget, self.level);
+            self.queue.allow_parking(budget);
         }
         let mut changes = self.queue.make_room(self.now(), self.wall());
         let (wall, unparked) = (self.wall(), self.queue.unpark(self.now(), self.wall()));
@@ -645,7 +642,7 @@ impl World {
         if self.is(Mutant::UnwrittenLeases) {
             changes.clear();
         }
-        if self.is(Mutant::NoNewerKeys) && 7 <= self.level {
+        if self.is(Mutant::NoNewerKeys) {
             for slot in Vec::from_iter(self.queue.slots()) {
                 let forgotten = Change::Parking(slot, Parking::Indexed);
                 self.queue.apply(&forgotten, now);
@@ -833,18 +830,6 @@ impl World {
     /// Has changes written down. What they tell counts once they are committed.
     fn write(&mut self, changes: Vec<Change>, event: Event) -> Result<(), String> {
         for change in &changes {
-            let has_reason =
-                steps(std::slice::from_ref(change)).any(|it| matches!(it, Step::Ended(_)));
-            let keeps_limits = matches!(
-                change,
-                Change::Delivered(_) | Change::Parking(_, Parking::Keys(..))
-            );
-            if self.level < 8 && keeps_limits
-                || self.level < 6 && matches!(change, Change::Parking(..))
-                || self.level < 7 && has_reason
-            {
-                return Err(format!("{change:?} at level {}", self.level));
-            }
             let stored = serde_json::to_string(change).unwrap();
             self.written
                 .apply(&serde_json::from_str(&stored).unwrap(), self.time);

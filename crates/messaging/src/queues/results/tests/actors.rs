@@ -92,6 +92,7 @@ impl Worker {
                 key: Default::default(),
                 token: lease.token,
                 value: value.into(),
+                error: None,
                 has_progress: false,
                 partition: job.place.1,
             };

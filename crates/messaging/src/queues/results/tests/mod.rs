@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use super::outbox::{self, Awaited, FindUncopiedResults};
 use crate::coordinators::CoordinatorRequest;
-use pilgrimage_core::types::{Capability, Partition, Timestamp, TopicId};
+use pilgrimage_core::types::{Partition, Timestamp, TopicId};
 use pilgrimage_node::coordinator::testing::Simulated;
 use pilgrimage_node::coordinator::{Context, TransactionAppend};
 
@@ -71,7 +71,7 @@ fn an_accepted_job_has_one_result_in_its_topic_whatever_happens() {
 
 #[test]
 fn a_reader_waits_for_no_copy_that_a_failover_can_lose() {
-    let mut coordinator = Simulated::new(Capability::QueuedResults.level(), Timestamp(0));
+    let mut coordinator = Simulated::new(Timestamp(0));
     let topic = TopicId(Uuid::from_u128(1));
     let append = TransactionAppend {
         topic,
@@ -93,7 +93,7 @@ fn a_reader_waits_for_no_copy_that_a_failover_can_lose() {
 
 #[test]
 fn a_reader_of_a_topic_without_uncopied_results_waits_for_no_commit() {
-    let mut coordinator = Simulated::new(Capability::QueuedResults.level(), Timestamp(0));
+    let mut coordinator = Simulated::new(Timestamp(0));
     let [results, other] = [1, 2].map(|it| TopicId(Uuid::from_u128(it)));
     let append = TransactionAppend {
         topic: results,

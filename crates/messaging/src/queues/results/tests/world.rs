@@ -19,10 +19,8 @@ use crate::queues::results::records::result_key;
 use pilgrimage_api::v1::JobId;
 use pilgrimage_core::record::partition_for_key;
 use pilgrimage_core::testing::Rng;
-use pilgrimage_core::types::{
-    Capability, GroupName, Offset, Partition, Shape, Timestamp, TopicId, TopicName,
-};
-use pilgrimage_engine::queue::{Position, Queue, Settings, released};
+use pilgrimage_core::types::{GroupName, Offset, Partition, Shape, Timestamp, TopicId, TopicName};
+use pilgrimage_engine::queue::{Position, Queue, Settings};
 use pilgrimage_node::coordinator::testing::Simulated;
 use pilgrimage_node::coordinator::{Context, Lost, Subject, SubjectState};
 
@@ -153,8 +151,7 @@ impl Sim {
 impl World {
     fn new(seed: u64) -> Self {
         let mut rng = Rng(seed);
-        let (level, noon) = (Capability::QueuedResults.level(), 1_700_000_000_000);
-        let coordinator = Simulated::new(level, Timestamp(noon));
+        let coordinator = Simulated::new(Timestamp(1_700_000_000_000));
         let mut world = Self {
             copy_bytes: rng.pick(&[1, 2_000, 1 << 20]),
             has_readers: rng.percent(60),
@@ -206,7 +203,7 @@ impl World {
         let queue = Queue::new(1, settings, &topics, &[]).unwrap();
         let subject = Subject::Group(workload.queue.clone());
         drop(self.coordinator.ask(|context| {
-            let queue = released::wrap(queue.with_outcomes(context.level));
+            let queue = Box::new(queue.with_outcomes());
             context.put(subject, SubjectState::Queue(queue));
         }));
         let places = (0..workload.partitions).map(|it| (workload.to.topic, Partition(it)));

@@ -65,6 +65,7 @@ fn queued(value: &'static str) -> (Queued, Outcome) {
         acks: Acks::All,
         expected: None,
         lengths: vec![value.len() as u32],
+        claim: Default::default(),
     };
     let (reply, outcome) = oneshot::channel();
     let queued = Queued {

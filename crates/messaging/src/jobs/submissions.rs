@@ -1,0 +1,69 @@
+//! Sees to it that a submitted job has a queue that will run it (PROTOCOL Q39).
+
+use std::time::Duration;
+
+use super::{JobError, Jobs};
+use crate::coordinators::error::Denial;
+use crate::queues::Presence;
+use crate::{Authenticated, GroupError};
+use pilgrimage_core::auth::{Operation, Resource};
+use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::types::{Capability, GroupName, TopicName};
+
+/// How long a submission waits to learn its queue's topics from a coordinator on this node, which can only be busy.
+const LOCAL_PRESENCE_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Jobs {
+    /// Refuses a topic whose records the queue would never run, and creates a missing queue. `user` may write the topic.
+    /// Jobs are taken unchecked while the queue's coordinator is unavailable.
+    #[boxed]
+    pub async fn admit(
+        &self,
+        queue: &GroupName,
+        topic: &TopicName,
+        user: Option<&Authenticated>,
+    ) -> Result<(), JobError> {
+        let limit = match self.coordinators.is_here(queue) {
+            true => LOCAL_PRESENCE_TIMEOUT,
+            false => self.node.options().cluster.round_trip.get() * 5 / 2,
+        };
+        let reading = tokio::time::timeout(limit, self.queues.presence(queue));
+        let mut presence = match reading.await {
+            Ok(Ok(presence)) => presence,
+            Ok(Err(error @ GroupError::Denied(Denial::IsGroup(_)))) => return Err(error.into()),
+            Ok(Err(_)) | Err(_) => return Ok(()),
+        };
+        let lacks_queue = match &presence {
+            Presence::Settled(_) => false,
+            Presence::Provisional(_) => !presence.has_topic(topic),
+            Presence::Deleted(_) | Presence::Missing => true,
+        };
+        if lacks_queue {
+            if !self.node.allows(Capability::ImplicitQueues) {
+                return Ok(());
+            }
+            // A subscription's queue has a name that no topic can have.
+            TopicName::try_from(queue.as_str()).map_err(GroupError::from)?;
+            // Otherwise the writer of any topic could give jobs to the workers of any queue.
+            let is_own = topic.as_str() == queue.as_str() || presence.has_topic(topic);
+            if !is_own && user.is_some_and(|it| !may_create(it, queue)) {
+                return Err(JobError::NoQueueFor(queue.clone(), topic.clone()));
+            }
+            self.queues.create_for_job(queue, topic, presence).await?;
+            // A worker may have been first, with other topics.
+            presence = self.queues.presence(queue).await?;
+        }
+        match presence {
+            Presence::Settled(settings) if !settings.topics.contains(topic) => {
+                Err(JobError::ForeignTopic(queue.clone(), topic.clone()))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Whether the user could create the queue with an acquire or a `PUT`.
+fn may_create(user: &Authenticated, queue: &GroupName) -> bool {
+    let queue = Resource::Group(queue.clone());
+    user.may(Operation::Read, &queue) || user.may(Operation::Create, &queue)
+}

@@ -1,0 +1,6 @@
+//! Jobs over HTTP, through the command and through the Rust client.
+
+mod commands;
+mod history;
+mod lists;
+mod requests;
