@@ -30,9 +30,10 @@ const duration = (ms) => (ms < 1000 ? `${Math.max(0, ms)} ms` : span(ms));
  * @param {NonNullable<ReturnType<typeof parseId>>} place
  */
 function factsOf(queue, job, place) {
-  const { started_at: started, ended_at: ended, retried_as: copy } = job;
+  const { task, started_at: started, ended_at: ended, retried_as: copy } = job;
   const trace = h("a", { href: traceHref(place.topic, { position: `${place.partition}:${place.offset}` }) }, "Trace");
   const rows = [
+    ["Task", task !== undefined && h("a", { href: `${queueHref(queue)}?${new URLSearchParams({ "job-task": task })}` }, task)],
     ["Key", jobKey(job, place.topic) ?? "None"],
     ["Record", h("span", { class: "row" }, positionLink(place), trace)],
     ["Submitted", time(place.timestamp)],

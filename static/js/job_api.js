@@ -9,7 +9,7 @@ import { pathOf } from "./single_messages.js";
  * @typedef {{
  *   id: string, state: string, key?: string, key_base64?: string, attempt?: number, due?: number, started_at?: number, ended_at?: number,
  *   input?: string, input_base64?: string, result?: string, result_error?: string, result_expired?: boolean, last_error?: string,
- *   stack?: string, retried_as?: string,
+ *   stack?: string, retried_as?: string, task?: string,
  * }} Job `input` and `result` are JSON text, because parsing would round their numbers.
  * @typedef {{ name: string, data: string, id?: string }} JobEvent
  */
@@ -57,7 +57,7 @@ export const retryJob = async (queue, id) => decodeJob(await (await request("POS
 /**
  * A page of jobs, and the token of the next.
  * @param {string} queue
- * @param {{ limit: number, state?: string, key?: string, page_token?: string }} query
+ * @param {{ limit: number, state?: string, key?: string, task?: string, page_token?: string }} query
  * @param {AbortSignal} signal
  * @returns {Promise<{ jobs: Job[], token?: string }>}
  */

@@ -74,10 +74,23 @@ function stateCell() {
   return { element: h("div", {}, state.element, detail), set };
 }
 
-/** @type {(queue: string, caption: string, columns: object[]) => { element: HTMLElement, update: (jobs: Job[]) => void }} */
-function jobTable(queue, caption, columns) {
+/** @type {(task: string, choose?: (task: string) => void) => HTMLElement} A task's name, which filters a list that has filters. */
+const taskName = (task, choose) => (choose
+  ? h("button", { type: "button", class: "task", title: `Show only the jobs of ${task}`, onclick: () => choose(task) }, task)
+  : h("span", { class: "task", title: task }, task));
+
+/**
+ * @param {string} queue
+ * @param {string} caption
+ * @param {object[]} columns
+ * @param {(task: string) => void} [chooseTask]
+ * @returns {{ element: HTMLElement, update: (jobs: Job[]) => void }}
+ */
+function jobTable(queue, caption, columns, chooseTask) {
   const list = table(caption, [
     { label: "Job", align: "main", node: (/** @type {Row} */ row) => positionLink(row, mayOpenJobs(queue, row.topic) ? jobHref(queue, row.id) : undefined) },
+    // The style sheet hides this column while no row has a task.
+    { label: "Task", align: "task-column", node: (/** @type {Row} */ { task }) => task && taskName(task, chooseTask) },
     { label: "Key", node: (/** @type {Row} */ row) => jobKey(row, row.topic) },
     ...columns,
   ], (/** @type {Row} */ row) => row.id);
@@ -93,11 +106,12 @@ export const basicTable = (/** @type {string} */ queue) => jobTable(queue, "Runn
 ]);
 
 /**
- * The table of a list by state or key.
+ * The table of a list by state, task or key.
  * @param {string} queue
  * @param {(id: string) => void} retry
+ * @param {(task: string) => void} chooseTask
  */
-export function filteredTable(queue, retry) {
+export function filteredTable(queue, retry, chooseTask) {
   /** @type {(cell: HTMLElement, row: Row) => void} */
   function paintAction(cell, row) {
     const action = row.retried_as === undefined
@@ -112,5 +126,5 @@ export function filteredTable(queue, retry) {
     textColumn("Input", (row) => line(jobValue(row.input, row.input_base64))),
     textColumn("Result or error", outcomeOf),
     { label: "Actions", align: "end", paint: paintAction },
-  ]);
+  ], chooseTask);
 }

@@ -1,4 +1,4 @@
-// The jobs on a queue's page, by state and key, and the form that opens any job.
+// The jobs on a queue's page, by state, task and key, and the form that opens any job.
 
 import { param, setParams } from "./address.js";
 import { announce, button, failure, field, h, setText } from "./dom.js";
@@ -22,20 +22,32 @@ const POLL_MS = 3000;
 const SEARCH_BACKOFF = 4;
 
 /**
- * The choice of a state and a key. The address keeps it, so it outlasts a visit to a job.
+ * The choice of a state, a task and a key. The address keeps it, so it outlasts a visit to a job.
  * @param {() => void} changed
  */
 function jobFilters(changed) {
-  const query = { state: STATES.map((label) => label.toLowerCase()).find((state) => state === param("jobs")) ?? "all", key: param("job-key") ?? "" };
-  const input = h("input", { type: "search", name: "job-key", value: query.key, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
+  const [task, key] = ["job-task", "job-key"].map((name) => h("input", {
+    type: "search", name, value: param(name) ?? "", autocomplete: "off", autocapitalize: "off", spellcheck: "false",
+  }));
+  const typed = () => ({ task: task.value.trim(), key: key.value });
+  const query = { state: STATES.map((label) => label.toLowerCase()).find((state) => state === param("jobs")) ?? "all", ...typed() };
   const choices = STATES.map((label) => h("button", { type: "button", class: "segment", value: label.toLowerCase(), onclick: () => apply(label.toLowerCase()) }, label));
   const paint = () => choices.forEach((choice) => choice.setAttribute("aria-pressed", String(choice.value === query.state)));
 
   function apply(state = query.state) {
-    Object.assign(query, { state, key: input.value });
-    setParams({ jobs: state === "all" ? "" : state, "job-key": query.key });
+    Object.assign(query, { state, ...typed() });
+    setParams({ jobs: state === "all" ? "" : state, "job-task": query.task, "job-key": query.key });
     paint();
     changed();
+  }
+  /** @param {{ target: HTMLInputElement }} event */
+  function oninput({ target }) {
+    if (target.value === "") apply();
+  }
+  /** @param {string} name */
+  function chooseTask(name) {
+    task.value = name;
+    apply();
   }
   /** @param {Event} event */
   function onsubmit(event) {
@@ -43,10 +55,10 @@ function jobFilters(changed) {
     apply();
   }
   paint();
-  const element = h("form", { class: "filters", hidden: true, onsubmit, oninput: () => input.value === "" && apply() },
+  const element = h("form", { class: "filters", hidden: true, onsubmit, oninput },
     h("div", { class: "segments", role: "group", "aria-label": "State of the jobs" }, choices),
-    field("Jobs of this key", input), button("Filter", { type: "submit" }));
-  return { element, query };
+    field("Task", task), field("Key", key), button("Filter", { type: "submit" }));
+  return { element, query, chooseTask };
 }
 
 /** @param {string} queue */
@@ -79,7 +91,7 @@ export function jobsCard(queue, signal) {
   let [isFiltered, mayFilter] = [false, false];
 
   const filters = jobFilters(search);
-  const [basic, filtered] = [basicTable(queue), filteredTable(queue, retry)];
+  const [basic, filtered] = [basicTable(queue), filteredTable(queue, retry, chooseTask)];
   const heading = h("h2", { tabindex: "-1" }, "Jobs");
   const card = h("div", { class: "card flush scroll", hidden: true });
   const back = button("Previous", { onclick: () => turn(back, on) });
@@ -104,11 +116,18 @@ export function jobsCard(queue, signal) {
     retryDialog(queue, id, read).addEventListener("close", () => (cell?.isConnected ? cell.firstElementChild : heading)?.focus({ preventScroll: true }));
   }
 
+  /** @param {string} name */
+  function chooseTask(name) {
+    // The search hides the button that has the focus.
+    heading.focus();
+    filters.chooseTask(name);
+  }
+
   function whyEmpty() {
     if (!isFiltered) return pager.hidden ? "No job is running or waiting for a retry." : "The records of this page's jobs have been deleted.";
     if (next !== undefined) return "No job has been found yet. Next searches older ones.";
-    const { state, key } = filters.query;
-    return `There are no ${tokens.length === 0 ? "" : "older "}${state === "all" ? "" : `${state} `}jobs${key === "" ? "" : " with this key"}.`;
+    const { state, task, key } = filters.query;
+    return `There are no ${tokens.length === 0 ? "" : "older "}${state === "all" ? "" : `${state} `}jobs${task === "" ? "" : " of this task"}${key === "" ? "" : " with this key"}.`;
   }
 
   /** @type {(pressed: HTMLButtonElement, other: HTMLButtonElement) => Promise<void>} */

@@ -185,9 +185,10 @@ export function recordFacts(record) {
     mayAny("write", "topic") && h("div", { class: "record-actions" }, button("Edit and republish", { icon: "send", onclick: () => republishDialog(record) })));
 }
 
-/** The value on a line. */
+/** The value on a line, after the name of the task whose arguments it holds. */
 export function valueCell(record) {
-  return h("span", { class: `record-value ${record.kind}` }, preview(record));
+  const task = record.headers.find(([name]) => name === "task")?.[1];
+  return h("span", { class: `record-value ${record.kind}` }, task ? h("span", { class: "badge task", title: `Task ${task}` }, task) : null, preview(record));
 }
 
 /** @param {{ key: string | null }} record */

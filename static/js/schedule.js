@@ -13,6 +13,10 @@ import { MISSED, scheduleDialog } from "./schedule_form.js";
 import { stateOf, timingOf, when } from "./schedules.js";
 import { facts } from "./settings.js";
 
+/** The names of the schedules that task workers declare. */
+const DECLARED_NAME = /^.+\.cron\..+$/;
+const DECLARED = "A worker declares this schedule for its task. To stop it, pause it: if you delete it, the worker creates it again.";
+
 /**
  * Fills the page of the schedule `name`.
  * @param {HTMLElement} root
@@ -24,6 +28,8 @@ export function schedule(root, signal, name) {
   const health = findingsList({ quiet: true });
   const [next, last, written, skipped] = ["Next", "Last", "Written", "Skipped"].map((label) => tile(label));
   const settings = h("div", {});
+  const isDeclared = DECLARED_NAME.test(name);
+  const intro = isDeclared ? DECLARED : "It writes no more records. Its topic is kept.";
 
   const post = (/** @type {string} */ route) => json("POST", `${path}/${route}`);
   const { pause, resume, action, outcome } = pageActions(post, () => load());
@@ -33,7 +39,7 @@ export function schedule(root, signal, name) {
     icon: "trash",
     kind: "quiet-danger",
     title: "Delete this schedule",
-    onclick: () => deletionDialog({ noun: "schedule", name, intro: "It writes no more records. Its topic is kept.", remove: () => json("DELETE", path) }),
+    onclick: () => deletionDialog({ noun: "schedule", name, intro, remove: () => json("DELETE", path) }),
   });
 
   /**
@@ -71,6 +77,7 @@ export function schedule(root, signal, name) {
     buttons: [pause, resume, run, remove],
     body: h("div", {},
       outcome, health.element,
+      isDeclared && h("p", { class: "hint declared" }, DECLARED),
       h("dl", { class: "tiles" }, [next, last, written, skipped].map((one) => one.element)),
       h("section", { class: "card section" }, h("div", { class: "card-head" }, h("h2", {}, "Settings"), change), settings)),
     async load(/** @type {import("./health.js").Health | undefined} */ report) {
