@@ -43,6 +43,8 @@ export interface Held {
   /** While this is set, each renewal starts `timeout` again. */
   movesDeadline?: boolean;
   isLastAttempt: boolean;
+  /** The earlier deliveries that count. */
+  failures: number;
   /** Why the node has reported the lock as lost. */
   loss?: "cancelled" | "timeout" | "lock_lost";
   /** Sent with the verdict's reason. */

@@ -3,6 +3,7 @@
 import type { Held } from "./acknowledgements.js";
 import { jobId } from "./job_info.js";
 import { JobOutput } from "./job_output.js";
+import type { JobFacts, JobPolicy } from "./job_policy.js";
 import { withSignal } from "./signals.js";
 import { after } from "./time.js";
 import type { Transport } from "./transport.js";
@@ -19,6 +20,10 @@ export interface RunningJob<T = unknown> extends AcquiredMessage<T> {
   stopReason?: StopReason | undefined;
   /** Whether the job is dead if this attempt fails. */
   isLastAttempt?: boolean | undefined;
+  /** How many earlier attempts have failed. Unlike `attempt`, it leaves out snoozes and deploys. Always 0 below cluster level 10. */
+  failures?: number | undefined;
+  /** The name of its task, which is its header `task`. */
+  task?: string | undefined;
   /** Reports a value of the types that a result can have. It waits while 1 MiB is not stored yet, and rejects once `signal` has aborted. */
   progress(value: unknown): Promise<void>;
 }
@@ -31,6 +36,8 @@ export type Ending = { value: unknown } | { error: unknown };
 export class Attempt<T = unknown> {
   readonly job: RunningJob<T>;
   readonly id: string;
+  readonly facts: JobFacts;
+  readonly timeout: number;
   readonly startedAt = performance.now();
   isInterrupted = false;
   /** Each ends the wait for code that is running: the handler, or the hook around it. */
@@ -44,12 +51,17 @@ export class Attempt<T = unknown> {
     private readonly queuePath: string,
     message: wire.Message,
     readonly held: Held,
+    policy: JobPolicy,
     private readonly stopping: AbortSignal,
     private readonly onProgressFailure: (error: unknown) => Promise<void>,
   ) {
     this.id = jobId(message.topic, message);
-    const own = { id: this.id, isLastAttempt: held.isLastAttempt, progress: (value: unknown) => this.#progress(value) };
-    this.job = withSignal(Object.assign(acquiredMessage<T>(message), own), held.controller);
+    const acquired = acquiredMessage<T>(message);
+    const { task } = acquired.headers;
+    this.facts = { task: typeof task === "string" ? task : undefined, failures: held.failures };
+    this.timeout = policy.timeout(this.facts);
+    const own = { id: this.id, isLastAttempt: held.isLastAttempt || policy.isLastAttempt(this.facts), progress: (value: unknown) => this.#progress(value) };
+    this.job = withSignal(Object.assign(acquired, own, this.facts), held.controller);
   }
 
   /** Created on first use, because most jobs need no request of their own. */

@@ -4,6 +4,7 @@ import { AuthError, hasCode, lockLost, PilgrimageError } from "./errors.js";
 import { Gate } from "./gate.js";
 import { Attempt, type Ending, type RunningJob, STOP_TIMEOUT } from "./job_attempt.js";
 import { checkJobs } from "./job_check.js";
+import { type JobPolicy, plainPolicy } from "./job_policy.js";
 import { stringifyOutput } from "./json.js";
 import { described, isFailure, outcomeOf, Reject, Retry, shortened, Snooze, withReason } from "./outcomes.js";
 import { stackTrace } from "./stack_trace.js";
@@ -68,7 +69,7 @@ export class JobWorker<T> extends Worker {
   readonly #largeResults = new Gate(RESULTS_LENGTH);
   readonly #stopping = new AbortController();
   readonly #shutdown = named("AbortError", "the worker is shutting down");
-  #timeout = Infinity;
+  #policy = plainPolicy(Infinity);
   #around: JobHook<T> | undefined;
   /** A refusal that every job would meet. It ends the worker, so that no further results are lost. */
   #fatal: PilgrimageError | undefined;
@@ -77,6 +78,8 @@ export class JobWorker<T> extends Worker {
     transport: Transport,
     path: string,
     private readonly handler: (job: RunningJob<T>) => unknown,
+    /** Replaces the option `timeout`. */
+    private readonly policy?: JobPolicy,
   ) {
     super(transport, path);
   }
@@ -84,8 +87,8 @@ export class JobWorker<T> extends Worker {
   override async run({ timeout = Infinity, grace = GRACE, around, signal, ...options }: JobWorkOptions<T>): Promise<void> {
     if (around !== undefined && typeof around !== "function") throw new TypeError("around must be a function");
     this.#around = around;
-    this.#timeout = milliseconds("timeout", timeout);
-    if (this.#timeout === 0) throw new RangeError("timeout must be greater than 0; Infinity turns it off");
+    this.#policy = this.policy ?? plainPolicy(milliseconds("timeout", timeout));
+    if (this.#policy.longestTimeout === 0) throw new RangeError("timeout must be greater than 0; Infinity turns it off");
     const gracePeriod = milliseconds("grace", grace);
     let cancel: (() => void) | undefined;
     const endGrace = () => {
@@ -98,7 +101,7 @@ export class JobWorker<T> extends Worker {
     if (signal?.aborted) stop();
     signal?.addEventListener("abort", stop);
     try {
-      busyTimes.set(this, this.#timeout * (options.concurrency ?? 1));
+      busyTimes.set(this, this.#policy.longestTimeout * (options.concurrency ?? 1));
       await super.run({ ...options, signal: this.#stopping.signal });
     } finally {
       busyTimes.delete(this);
@@ -129,7 +132,7 @@ export class JobWorker<T> extends Worker {
 
   protected onLost(held: Held): void {
     const attempt = this.#attempts.get(held);
-    attempt?.interrupt(held.loss === "timeout" ? this.#timeoutError() : lockLost(`the job ${attempt.id} was cancelled, or its lock was lost`), held.loss);
+    attempt?.interrupt(held.loss === "timeout" ? this.#timeoutError(attempt) : lockLost(`the job ${attempt.id} was cancelled, or its lock was lost`), held.loss);
   }
 
   protected override onFinished(held: Held): void {
@@ -145,11 +148,12 @@ export class JobWorker<T> extends Worker {
       if (held.loss || this.#stopping.signal.aborted) return new Snooze();
     }
     held.movesDeadline = false;
-    const attempt: Attempt<T> = new Attempt(this.transport, this.path, message, held, this.#stopping.signal, (error) => this.#onProgressFailure(attempt, error));
+    const attempt: Attempt<T> = new Attempt(this.transport, this.path, message, held, this.#policy, this.#stopping.signal, (error) => this.#onProgressFailure(attempt, error));
     this.#attempts.set(held, attempt);
-    const cancel = this.#timeout === Infinity ? undefined : after(this.#timeout, () => attempt.interrupt(this.#timeoutError(), "timeout"));
-    const { result } = await inTraceOf(attempt.job, () => (this.#around ? this.#runHook(attempt, this.#around) : this.#runHandler(attempt)));
+    const cancel = attempt.timeout === Infinity ? undefined : after(attempt.timeout, () => attempt.interrupt(this.#timeoutError(attempt), "timeout"));
+    const outcome = await inTraceOf(attempt.job, () => (this.#around ? this.#runHook(attempt, this.#around) : this.#runHandler(attempt)));
     cancel?.();
+    const result = outcome.result instanceof Retry && !held.loss ? this.#policy.onFailure(attempt.facts, outcome.result) : outcome.result;
     // The timeout does not cover the storing of the output.
     held.movesDeadline = true;
     if (attempt.hasOutput && !attempt.isInterrupted) return () => this.#afterProgress(attempt, result);
@@ -163,7 +167,7 @@ export class JobWorker<T> extends Worker {
       } finally {
         // A handler that blocks the event loop ends before its timer can fire, although the node has ended its delivery.
         const { timeout } = attempt.held;
-        if (timeout && performance.now() - attempt.startedAt > milliseconds("timeout", timeout)) attempt.interrupt(this.#timeoutError(), "timeout");
+        if (timeout && performance.now() - attempt.startedAt > milliseconds("timeout", timeout)) attempt.interrupt(this.#timeoutError(attempt), "timeout");
       }
     });
     return this.#conclude(attempt, ending);
@@ -229,8 +233,8 @@ export class JobWorker<T> extends Worker {
     return withReason(outcomeOf(thrown));
   }
 
-  #timeoutError(): Error {
-    return named("TimeoutError", `the job ran longer than its timeout of ${this.#timeout} ms`);
+  #timeoutError({ timeout }: Attempt): Error {
+    return named("TimeoutError", `the job ran longer than its timeout of ${timeout} ms`);
   }
 
   async #onProgressFailure(attempt: Attempt, error: unknown): Promise<void> {

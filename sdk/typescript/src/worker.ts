@@ -173,11 +173,11 @@ export abstract class Worker {
     this.#lastAcquireAt = sentAt;
     this.#count(1, max, wait);
     try {
-      const { messages, last_attempts } = await longPoll(wait, signal, (wait) => this.#exchange(max, wait, terms, batch), (page) => page.messages.length);
+      const { messages, last_attempts, failures }: wire.Acquired & { failures?: Record<string, number> | null } = await longPoll(wait, signal, (wait) => this.#exchange(max, wait, terms, batch), (page) => page.messages.length);
       this.#wasFull = messages.length === max;
       this.#wereAllFull &&= this.#wasFull;
       const last = new Set(last_attempts);
-      const held = messages.map((message) => this.#hold(message, sentAt, terms?.timeout, last.has(message.token)));
+      const held = messages.map((message) => this.#hold(message, sentAt, terms?.timeout, last.has(message.token), failures?.[message.token] ?? 0));
       const hasWaited = wait > 0 && !(wasFull && performance.now() - sentAt < PROMPT);
       // A snooze uses up no delivery.
       const isTooLate = signal?.aborted && (hasWaited || !this.drainsFirst);
@@ -262,10 +262,10 @@ export abstract class Worker {
     this.#settle(held, held.verdict instanceof Result ? held.verdict.storeAlone : held.verdict);
   }
 
-  #hold({ token, lock_ms: lock }: wire.Message, askedAt: number, timeout: string | undefined, isLastAttempt: boolean): Held {
+  #hold({ token, lock_ms: lock }: wire.Message, askedAt: number, timeout: string | undefined, isLastAttempt: boolean, failures: number): Held {
     const now = performance.now();
     const renewAt = now + this.renewalInterval(lock);
-    const held: Held = { token, lock, renewAt, expiresAt: now + lock, controller: new AbortController(), verdict: undefined, askedAt, timeout, isLastAttempt };
+    const held: Held = { token, lock, renewAt, expiresAt: now + lock, controller: new AbortController(), verdict: undefined, askedAt, timeout, isLastAttempt, failures };
     this.#held++;
     this.renewals.add(held);
     return held;
