@@ -119,11 +119,11 @@ async fn a_job_is_followed_through_two_attempts_and_another_is_cancelled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn jobs_are_found_by_state_and_key_and_retried_and_their_texts_stay_text() {
+async fn jobs_are_found_by_state_task_and_key_and_retried_and_their_texts_stay_text() {
     let (node, browser) = (Node::start().await, Browser::start().await);
     let api = Caller::anonymous(&node);
     let records = json!([
-        {"key": KEY, "value": PAYLOADS[0]},
+        {"key": KEY, "value": PAYLOADS[0], "headers": {"task": "mail"}},
         {"key": "ann", "value": [u64::MAX]},
         {"key": "ann", "value_base64": "/wA="},
     ]);
@@ -154,6 +154,13 @@ async fn jobs_are_found_by_state_and_key_and_retried_and_their_texts_stay_text()
     let choose = async |state| browser.click(".jobs .segment", Some(state)).await;
     let url = format!("{}/#/queues/ai", node.url());
     browser.open(&url).await;
+    shows(&browser, ".letters .task", &["mail"]).await;
+    shows(&browser, ".jobs .task-column", &["Task", "", "", "mail"]).await;
+    browser.click(".jobs .task", Some("mail")).await;
+    shows(&browser, CELLS, &dead).await;
+    browser.reopen().await;
+    shows(&browser, CELLS, &dead).await;
+    browser.open(&url).await;
     shows(
         &browser,
         CELLS,
@@ -162,6 +169,7 @@ async fn jobs_are_found_by_state_and_key_and_retried_and_their_texts_stay_text()
     .await;
     choose("Cancelled").await;
     shows(&browser, CELLS, &cancelled).await;
+    shows(&browser, ".jobs .task-column", &[]).await;
     browser.click(".jobs td button", Some("Retry")).await;
     browser.click("dialog button[type=submit]", None).await;
     shows(&browser, ".jobs td :focus", &["Retried"]).await;
@@ -182,7 +190,9 @@ async fn jobs_are_found_by_state_and_key_and_retried_and_their_texts_stay_text()
     browser.click(".jobs .position", None).await;
     shows(&browser, ".job-input .value", &[PAYLOADS[0]]).await;
     shows(&browser, ".stack", &[&stack]).await;
+    shows(&browser, ".job a[href$='?job-task=mail']", &["mail"]).await;
     let facts = [
+        "Task",
         "Key",
         "Record",
         "Submitted",
@@ -210,6 +220,16 @@ async fn jobs_are_found_by_state_and_key_and_retried_and_their_texts_stay_text()
         .open(&format!("{url}/jobs/{}", id_of(&taken[1])))
         .await;
     says(&browser, ".job-result .hint", "The result has expired.").await;
+
+    let declared = json!({"schedules": [{"task": "mail", "cron": "0 3 1 1 *", "topic": "ai"}]});
+    api.put("/v1/queues/ai/task-schedules", declared)
+        .await
+        .success();
+    browser
+        .open(&format!("{}/#/schedules/ai.cron.mail", node.url()))
+        .await;
+    browser.find(".tiles", None).await;
+    says(&browser, ".declared", "A worker declares this schedule").await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }
 

@@ -21,7 +21,7 @@ async fn support_sees_the_timeline_of_a_hostile_key_and_cannot_consume() {
         PAYLOADS.join(" "),
     );
     admin.topic("orders", &[]).await;
-    let records = json!([{"key": key, "value": PAYLOADS[2]}, {"key": key, "value": 1, "headers": {"deliver-after": "1h"}}]);
+    let records = json!([{"key": key, "value": PAYLOADS[2]}, {"key": key, "value": 1, "headers": {"deliver-after": "1h", "task": PAYLOADS[1]}}]);
     admin
         .post("/v1/topics/orders/records", records)
         .await
@@ -91,6 +91,7 @@ async fn support_sees_the_timeline_of_a_hostile_key_and_cannot_consume() {
     )
     .await;
     shows(&browser, ".timeline .record-key", &[key, key]).await;
+    shows(&browser, ".timeline .task", &[PAYLOADS[1]]).await;
     says(&browser, ".timeline td[data-label=Details]", &reason).await;
     says(
         &browser,
