@@ -107,7 +107,7 @@ class Runner(ABC):
             if self._ends_consumer(error):
                 raise
             if isinstance(error, SystemExit | KeyboardInterrupt):
-                self._exit_with(error)
+                self.exit_with(error)
             raise _failure(error) from error
 
     async def _run_handler(self, record: Record, ended: Ended) -> None:
@@ -118,7 +118,7 @@ class Runner(ABC):
         else:
             ended(None)
 
-    def _exit_with(self, error: BaseException) -> None:
+    def exit_with(self, error: BaseException) -> None:
         """Stops the consumer, which raises `error` once it has finished its work."""
         self._exit = self._exit or error
         self.stop()

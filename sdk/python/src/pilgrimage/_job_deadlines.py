@@ -22,8 +22,8 @@ def node_timeout() -> float | None:
 
 
 def moved_timeout(timeout: float, attempt: Attempt | None, now: float) -> float | None:
-    """The timeout that a renewal must carry, if any."""
-    if attempt is None or attempt.began is None or attempt.has_ended:
+    """The timeout that a renewal must carry, if any. A handler that ignores its stop keeps its job, so that no other attempt runs beside it."""
+    if attempt is None or attempt.began is None or attempt.has_ended or attempt.stopped is not None:
         return timeout
     if attempt.began - attempt.deadline_from > _LATE and (left := attempt.began + timeout - now) > 0:
         return min(left, timeout)

@@ -10,9 +10,9 @@ from typing import Any
 
 from ._handlers import awaited, check_handler, is_unstarted_generator
 from ._job_values import output_json
-from ._outcomes import is_failure
+from ._outcomes import Outcome, Reject, Retry, is_failure, outcome_of
 from ._running_job import Attempt, RunningJob
-from ._stacks import described, log_error
+from ._stacks import described, log_error, stack_of
 from ._transport import log
 
 Around = Callable[[RunningJob], AbstractContextManager[object]]
@@ -94,6 +94,22 @@ class _Scope:
         finally:
             # A reference cycle would keep the handler's variables alive.
             del failure, stopped, error
+
+
+def report(attempt: Attempt, error: Exception | None, end: Callable[[Attempt, Outcome | None], None]) -> None:
+    """Runs in the handler's thread. `end` is called even if the exception's own code, or a logging handler, fails."""
+    if error is None and attempt.stopped is None:
+        return end(attempt, None)
+    outcome: Outcome | None = Retry()
+    try:
+        # A node stores a stack only with a reason.
+        outcome = None if error is None else outcome_of(error, needs_reason=True)
+        # The failure may have come from the hook or the runner.
+        attempt.context.copy().run(log_failure, attempt, error)
+        if error is not None and attempt.stopped is None and isinstance(outcome, Retry | Reject):
+            outcome._stack = stack_of(error)
+    finally:
+        end(attempt, outcome)
 
 
 def log_failure(attempt: Attempt, error: BaseException | None) -> None:

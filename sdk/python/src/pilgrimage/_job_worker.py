@@ -1,10 +1,10 @@
 """A queue worker that also stores progress and results, and stops handlers."""
 
 import math
+import random
 import time
 import uuid
 from collections.abc import Callable
-from dataclasses import fields
 from functools import partial
 from typing import Any
 
@@ -15,21 +15,25 @@ from ._errors import AuthError, NotFoundError, PilgrimageError, name_needed_vers
 from ._handlers import LAST_TIMEOUT, POLL_WAIT, Runner
 from ._job_check import check_jobs
 from ._job_deadlines import BUSY_TIMES, is_too_near, moved_timeout, node_timeout
-from ._job_handler import log_failure, log_unstored
-from ._job_info import job_id
+from ._job_handler import log_failure, log_unstored, report
+from ._job_policy import Policy, limit_seconds
 from ._locks import MAX_ACKNOWLEDGEMENTS, MAX_RESULT_BYTES, Result, Verdicts, renewal
-from ._outcomes import Outcome, Reject, Retry, Snooze, outcome_of, shortened
-from ._records import decode_message, json_list, to_json
-from ._running_job import Attempt, RunningJob, StopReason
+from ._outcomes import Outcome, Reject, Retry, Snooze, shortened
+from ._quarantine import QUARANTINE
+from ._records import json_list, to_json
+from ._running_job import Attempt, Stopped, StopReason
 from ._stacks import stack_of
+from ._suspects import longest_spread
 from ._threads import Threads, finish, in_thread
-from ._time import Duration, duration_text, seconds
+from ._time import Duration, duration_text
 from ._transport import log
 from ._worker import Worker
 
 GRACE = 20
 # How long a stopped handler keeps its job. With the default grace, a shutdown ends before Kubernetes kills the process.
 _STOP_TIMEOUT = 2.0
+# A handler that still runs so long after its timeout, or for its timeout again if that is longer, is presumed never to end.
+_HANG_TIMEOUT = 60.0
 _WATCH_INTERVAL = 0.05
 _MAX_SENDERS = 32
 _OFFLINE_BACKOFF = 1.0
@@ -65,12 +69,14 @@ class JobWorker(Worker):
     _MAX_RENEWAL_INTERVAL = 2.0
     # So many handlers that ignore a stop can be replaced. Further ones keep their places.
     _SPARE_THREADS = 32
+    _STOPS_HANDLERS = True
 
-    def __init__(self, route: str, runner: Runner, concurrency: int, decode: bool, lock: Duration | None, timeout: Duration | None, grace: Duration) -> None:
+    def __init__(self, route: str, runner: Runner, concurrency: int, decode: bool, lock: Duration | None, policy: Policy | Duration | None, grace: Duration | None) -> None:
         super().__init__(route, runner, concurrency, decode, lock)
-        self._timeout, self._grace = math.inf if timeout is None else seconds(timeout), seconds(grace)
-        if not self._timeout:
-            raise ValueError("timeout must be greater than 0, or None for no limit")
+        self._policy, self._grace = policy if isinstance(policy, Policy) else Policy(policy), limit_seconds(grace)
+        self._quarantine = QUARANTINE.get()
+        # The suspect that waits until it is alone.
+        self._suspect: Attempt | None = None
         runner.shutdown_time = self._grace + _STOP_TIMEOUT + POLL_WAIT + LAST_TIMEOUT
         # The attempts that are not settled, by token. `_mutex` guards it.
         self._attempts: dict[str, Attempt] = {}
@@ -84,11 +90,26 @@ class JobWorker(Worker):
         self._awaits_loop = self._loop_hangs = False
 
     def _serve(self) -> None:
-        BUSY_TIMES.get()[self] = self._timeout * self._concurrency
+        BUSY_TIMES.get()[self] = self._policy.longest_timeout * self._concurrency
         try:
-            super()._serve()
+            with self._quarantine.joined(self):
+                super()._serve()
         finally:
             BUSY_TIMES.get().pop(self, None)
+
+    def attempts(self) -> list[Attempt]:
+        with self._mutex:
+            return list(self._attempts.values())
+
+    def is_quiet(self) -> bool:
+        with self._mutex:
+            return not (self._places.acquires or self._places.separate or self._locks.verdicts or any(attempt.has_ended for attempt in self._attempts.values()))
+
+    def wake(self) -> None:
+        self._to_acquire.set()
+
+    def _is_paused(self) -> bool:
+        return super()._is_paused() or not self._quarantine.is_open
 
     def _acquire_all(self) -> None:
         self._senders = Threads(min(self._concurrency, _MAX_SENDERS), "pilgrimage-job-output")
@@ -166,35 +187,45 @@ class JobWorker(Worker):
     def _is_too_late(self, has_waited: bool) -> bool:
         return self._runner.stopping()
 
-    def _start(self, delivery: _wire.Message, acquired: _wire.Acquired, since: float) -> None:
-        message, last = decode_message(delivery), acquired.get("last_attempts") or ()
-        id = job_id(message.topic, message.partition, message.offset, message.timestamp)
-        attempt = Attempt(id, delivery, since, message.token in last, self._before_begin, self._send_soon)
+    def _admit(self, found: list[_wire.Message], acquired: _wire.Acquired, since: float) -> list[Callable[[], None]]:
+        last, alone, failures = set(acquired.get("last_attempts") or ()), set(acquired.get("alone") or ()), acquired.get("failures") or {}
+        attempts = [Attempt(self._route, delivery, since, self._before_begin, self._send_soon) for delivery in found]
+        for attempt in attempts:
+            attempt.failures, attempt.is_last_delivery, attempt.is_suspect = failures.get(attempt.token, 0), attempt.token in last, attempt.token in alone
+            attempt.is_last = attempt.is_last_delivery or self._policy.is_last(attempt.task, attempt.failures)
+            attempt.timeout = self._policy.timeout(attempt.task)
+        starts: list[Callable[[], None]] = []
+        for attempt, action in zip(attempts, self._quarantine.admit(attempts, self._keep), strict=True):
+            if action in ("run", "hold"):
+                starts.append(partial(self._launch if action == "run" else self._hold_back, attempt))
+            else:
+                with self._mutex:
+                    self._locks.handled(attempt.token, Snooze(random.uniform(0, longest_spread(attempt.number)) if action == "spread" else 0))
+        return starts
+
+    def _keep(self, attempts: list[Attempt]) -> None:
         with self._mutex:
-            self._attempts[attempt.token] = attempt
-        job = RunningJob(**{field.name: getattr(message, field.name) for field in fields(message)}, id=attempt.id, _attempt=attempt)
-        self._runner.start(job, partial(self._ended, attempt))
+            self._attempts.update((attempt.token, attempt) for attempt in attempts)
 
-    def _ended(self, attempt: Attempt, error: Exception | None) -> None:
-        """Runs in the handler's thread. The job is settled even if the exception's own code, or a logging handler, fails."""
-        outcome: Outcome | None = Retry()
-        try:
-            # A node stores a stack only with a reason.
-            outcome = None if error is None else outcome_of(error, needs_reason=True)
-            # The failure may have come from the hook or the runner.
-            attempt.context.copy().run(log_failure, attempt, error)
-            if error is not None and attempt.stopped is None:
-                self._add_stack(outcome, error)
-        finally:
-            attempt.end(outcome)
+    def _hold_back(self, suspect: Attempt) -> None:
+        log.warning("job %s will run alone, because the worker of its last attempt died or lost its lock", suspect.id)
+        self._suspect = suspect
 
-    def _add_stack(self, outcome: Outcome | None, error: Exception) -> None:
-        if isinstance(outcome, Retry | Reject):
-            outcome._stack = stack_of(error)
+    def _launch(self, attempt: Attempt) -> None:
+        self._runner.start(attempt.job(), partial(report, attempt, end=self._end))
+
+    def _end(self, attempt: Attempt, outcome: Outcome | None) -> None:
+        attempt.end(self._verdict(attempt, outcome) if isinstance(outcome, Retry) else outcome)
+
+    def _verdict(self, attempt: Attempt, failure: Retry) -> Retry | Reject:
+        verdict = self._policy.verdict(attempt.task, attempt.failures, failure)
+        verdict._stack = failure._stack
+        return verdict
 
     def _lost(self, response: _wire.Acquired | _wire.Acknowledged) -> None:
         """A handler that has ended is left alone: its own result may have ended the lock, and the response to that will tell."""
         for attempt in filter(None, map(self._attempts.get, response["lost"])):
+            attempt.is_lost = True
             if attempt.token in (response.get("cancelled") or ()):
                 self._stop(attempt, "cancelled", "it was cancelled", Retry(0))
             elif attempt.token in (response.get("timed_out") or ()) and attempt.began is not None:
@@ -204,10 +235,10 @@ class JobWorker(Worker):
 
     def _time_out(self, attempt: Attempt) -> None:
         if attempt.stopped is None and not attempt.has_ended:
-            why = f"the handler exceeded its timeout of {self._timeout:g} s"
-            error, outcome = TimeoutError(why).with_traceback(attempt.traceback()), Retry(reason=why)
-            self._add_stack(outcome, error)
-            self._stop(attempt, "timeout", why, outcome, error)
+            why = f"the handler exceeded its timeout of {attempt.timeout:g} s"
+            error, failure = TimeoutError(why).with_traceback(attempt.traceback()), Retry(reason=why)
+            failure._stack = stack_of(error)
+            self._stop(attempt, "timeout", why, self._verdict(attempt, failure), error)
 
     def _stop(self, attempt: Attempt, reason: StopReason, why: str, outcome: Outcome, error: Exception | None = None, unless_begun: bool = False) -> None:
         if attempt.stop(reason, why, outcome, error, unless_begun):
@@ -236,36 +267,69 @@ class JobWorker(Worker):
             if grace_end == math.inf and self._runner.stopping():
                 self._runner.stop()
                 grace_end = now + self._grace
-            with self._mutex:
-                attempts = list(self._attempts.values())
-            for attempt in attempts:
-                self._enforce_limits(attempt, now, grace_end)
+            self._watch_suspect()
+            self._enforce_limits(self.attempts(), now, grace_end)
             time.sleep(_WATCH_INTERVAL)
         self._senders.close()
 
-    def _enforce_limits(self, attempt: Attempt, now: float, grace_end: float) -> None:
-        is_dropped = self._runner.has_dropped_handlers()
-        if attempt.began is not None and attempt.began + self._timeout <= now:
-            self._time_out(attempt)
-        if grace_end <= now or is_dropped:
-            self._stop(attempt, "shutdown", _SHUTDOWN, Snooze())
-        if attempt.began is None and attempt.arrived + _BEGIN_TIMEOUT <= now:
+    def _watch_suspect(self) -> None:
+        if (suspect := self._suspect) is not None:
+            if self._runner.stopping():
+                self._stop(suspect, "shutdown", _SHUTDOWN, Snooze())
+            if suspect.stopped is not None:
+                self._suspect = None
+                suspect.end(None)
+            elif self._quarantine.may_begin(suspect):
+                self._suspect, suspect.arrived = None, time.monotonic()
+                self._launch(suspect)
+        self._quarantine.review()
+
+    def _is_dropped(self) -> bool:
+        """Whether the worker cannot wait for its handlers."""
+        return self._is_hurried or self._runner.has_dropped_handlers()
+
+    def _enforce_limits(self, attempts: list[Attempt], now: float, grace_end: float) -> None:
+        is_dropped = self._is_dropped()
+        for attempt in attempts:
+            if attempt.began is not None and attempt.began + attempt.timeout <= now:
+                self._time_out(attempt)
+            if grace_end <= now or is_dropped:
+                self._stop(attempt, "shutdown", _SHUTDOWN, Snooze())
+            if attempt.began is None and attempt is not self._suspect:
+                self._check_begin(attempt, now)
+            if (stopped := attempt.stopped) and (is_dropped or attempt.began is None or stopped.since + _STOP_TIMEOUT <= now):
+                if attempt.began is None or attempt.has_ended:
+                    self._settle(attempt, stopped.outcome)
+                else:
+                    self._enforce_stop(attempt, stopped, now, grace_end)
+            elif stopped is None and grace_end + _STOP_TIMEOUT <= now:
+                # The handler has ended, because it would have been stopped otherwise.
+                if attempt.outcome is None:
+                    log_unstored(attempt, "the worker shuts down before the node has confirmed its result")
+                self._settle(attempt, attempt.outcome)
+
+    def _check_begin(self, attempt: Attempt, now: float) -> None:
+        if attempt.arrived + _BEGIN_TIMEOUT <= now:
             self._await_loop(hangs=False)
             # A loop on which handlers keep beginning within their timeout is only busy.
-            if self._loop_hangs or max(attempt.arrived, self._last_begin) + self._timeout + _STOP_TIMEOUT <= now:
+            if self._loop_hangs or max(attempt.arrived, self._last_begin) + self._policy.longest_timeout + _STOP_TIMEOUT <= now:
                 self._stop(attempt, "lock_lost", "its handler cannot begin, so it goes to another worker", Snooze(), unless_begun=True)
-        if (stopped := attempt.stopped) and (is_dropped or attempt.began is None or stopped.since + _STOP_TIMEOUT <= now):
-            if attempt.began is not None and not attempt.has_ended and not is_dropped:
-                self._await_loop(hangs=True)
-                self._settle(attempt, stopped.outcome)
-                attempt.context.copy().run(self._give_up, attempt)
-            else:
-                self._settle(attempt, stopped.outcome)
-        elif stopped is None and grace_end + _STOP_TIMEOUT <= now:
-            # The handler has ended, because it would have been stopped otherwise.
-            if attempt.outcome is None:
-                log_unstored(attempt, "the worker shuts down before the node has confirmed its result")
-            self._settle(attempt, attempt.outcome)
+
+    def _enforce_stop(self, attempt: Attempt, stopped: Stopped, now: float, grace_end: float) -> None:
+        """A thread cannot be ended. After a timeout its job stays locked, so that no other attempt runs beside it."""
+        if self._is_dropped():
+            return self._settle(attempt, stopped.outcome)
+        is_new, attempt.is_given_up = not attempt.is_given_up, True
+        if is_new:
+            self._await_loop(hangs=True)
+        if stopped.reason != "timeout" or attempt.is_lost or grace_end <= now:
+            self._settle(attempt, stopped.outcome)
+        elif stopped.since + (limit := max(attempt.timeout, _HANG_TIMEOUT)) <= now:
+            rejection = Reject(f"{stopped.why} and still ran {limit:g} s later, so a retry would have run beside it")
+            rejection._stack = stack_of(TimeoutError(stopped.why).with_traceback(attempt.traceback()))
+            self._settle(attempt, rejection)
+        if is_new:
+            attempt.context.copy().run(self._give_up, attempt)
 
     def _await_loop(self, hangs: bool) -> None:
         """Takes no jobs until the handlers' event loop responds."""
@@ -285,7 +349,7 @@ class JobWorker(Worker):
     def _give_up(self, attempt: Attempt) -> None:
         """Gives the place of a handler that hangs to another job."""
         log_failure(attempt, None)
-        log.warning("job %s is given up while its handler still runs; a thread must check job.stopping", attempt.id)
+        log.warning("the handler of job %s ignores its stop; a thread must check job.stopping, or run with processes", attempt.id)
         with self._mutex:
             if not attempt.has_ended and len(self._replaced) < self._SPARE_THREADS:
                 self._replaced.add(attempt.token)

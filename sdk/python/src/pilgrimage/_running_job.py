@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import math
 import threading
 import time
 from collections import deque
@@ -13,9 +14,10 @@ from types import TracebackType
 from typing import Any, Literal, NamedTuple
 
 from . import _wire
+from ._job_info import job_id
 from ._job_values import output_json
 from ._outcomes import Outcome
-from ._records import Message
+from ._records import Message, decode_message
 from ._stacks import present_traceback
 
 _BUFFER_BYTES = 2**20
@@ -44,10 +46,20 @@ class Attempt:
     """`before_begin` is called in the handler's thread. `on_output` is called when there is something to send, and not again until `take` has found nothing."""
 
     def __init__(
-        self, id: str, delivery: _wire.Message, since: float, is_last: bool, before_begin: Callable[["Attempt"], object], on_output: Callable[["Attempt"], object]
+        self, route: str, delivery: _wire.Message, since: float, before_begin: Callable[["Attempt"], object], on_output: Callable[["Attempt"], object]
     ) -> None:
-        self.id, self.token, self.number, self.lock = id, delivery["token"], delivery["attempt"], delivery["lock_ms"] / 1000
-        self.is_last, self._before_begin, self._on_output = is_last, before_begin, on_output
+        self.route, self.delivery, self._before_begin, self._on_output = route, delivery, before_begin, on_output
+        self.id = job_id(delivery["topic"], delivery["partition"], delivery["offset"], delivery["timestamp"])
+        self.token, self.number, self.lock = delivery["token"], delivery["attempt"], delivery["lock_ms"] / 1000
+        self.task: str | None = None
+        for name, value in delivery.get("headers", ()):
+            if name == "task":
+                self.task = value
+        # What the node has said about the delivery.
+        self.failures = 0
+        self.is_last_delivery = self.is_suspect = self.is_lost = False
+        # What the worker's policy makes of that.
+        self.is_last, self.timeout = False, math.inf
         # The node counts the delivery's timeout from no earlier than this.
         self.deadline_from = since
         self.arrived = time.monotonic()
@@ -55,7 +67,7 @@ class Attempt:
         self.context: Context = copy_context()
         self.began: float | None = None
         self.stopped: Stopped | None = None
-        self.has_ended = self.has_progress = False
+        self.has_ended = self.has_progress = self.is_given_up = False
         # What the handler has returned, as JSON, or else what it has raised.
         self.result = b"null"
         self.outcome: Outcome | None = None
@@ -67,6 +79,12 @@ class Attempt:
         self._task: asyncio.Task[Any] | None = None
         self._thread, self._has_failure = 0, False
         self._pending: object = None
+
+    def job(self) -> "RunningJob":
+        message = decode_message(self.delivery)
+        return RunningJob(
+            message.topic, message.partition, message.offset, message.timestamp, message.key, message.value, message.header_pairs, self.number, self.token, self.id, self
+        )
 
     def begin(self) -> None:
         """Called before the hook and the handler run."""
@@ -180,6 +198,16 @@ class RunningJob(Message):
 
     id: str
     _attempt: Attempt = field(repr=False, compare=False)
+
+    @property
+    def task(self) -> str | None:
+        """The name in the job's header `task`."""
+        return self._attempt.task
+
+    @property
+    def failures(self) -> int:
+        """How many earlier attempts have failed or lost their worker. Snoozes do not count. It is 0 below cluster level 10."""
+        return self._attempt.failures
 
     @property
     def stopping(self) -> bool:

@@ -8,7 +8,7 @@ import atexit
 import math
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent import futures
 from contextlib import suppress
 from functools import partial
@@ -34,7 +34,7 @@ from ._stacks import log_error
 from ._standby import Standby
 from ._threads import PerProcess, Threads, finish, in_thread
 from ._time import Duration, duration_text, seconds
-from ._transport import STOP_CHECK_INTERVAL, log
+from ._transport import STOP_CHECK_INTERVAL, Transport, log
 
 _MAX_CONCURRENCY = 10_000
 # An acquire carries verdicts only if their locks leave time to send them to another node when it hangs.
@@ -45,6 +45,12 @@ _CARRY_BACKOFF = 2.0
 _ABANDON_TIMEOUT = POLL_WAIT + LAST_TIMEOUT
 _NOTHING: _wire.Acquired = {"messages": []}
 
+Declare = Callable[[Transport, Callable[[], bool]], float]
+"""Called in a thread before any message is taken, and again after the seconds that it returns. An error ends the workers.
+
+It gets a blocking transport, and a test of whether the workers stop.
+"""
+
 
 class Worker:
     """Acquires only as many messages as it can start at once.
@@ -54,6 +60,8 @@ class Worker:
 
     _MAX_RENEWAL_INTERVAL = math.inf
     _SPARE_THREADS = 0
+    # Whether it can give back what its handlers hold, so that an exit of the program should wait for it.
+    _STOPS_HANDLERS = False
 
     def __init__(self, route: str, runner: Runner, concurrency: int, decode: bool, lock: Duration | None) -> None:
         if not 1 <= concurrency <= _MAX_CONCURRENCY:
@@ -73,29 +81,16 @@ class Worker:
         self._carries_from = self._shortest_lock = 0.0
         self._is_acquiring, self._was_full, self._drained = True, False, False
         self._failure: BaseException | None = None
-        self._deadline = math.inf
+        self._is_hurried = False
 
     async def run(self) -> None:
-        self._runner.prepare(self._concurrency + self._SPARE_THREADS)
-        serving = in_thread(self._serve, "pilgrimage-acquire")
-        workers = _SERVING.get()
-        workers[self] = serving
-        serving.add_done_callback(lambda _: workers.pop(self))
-        try:
-            await self._runner.result(serving)
-        except asyncio.CancelledError:
-            self._runner.abandon()
-            self._hurry()
-            # What is finished should not be delivered again, and what has not begun should.
-            with suppress(TimeoutError):
-                await asyncio.wait_for(self._runner.result(serving), _ABANDON_TIMEOUT)
-            raise
-        if self._failure is not None:
-            raise self._failure
+        await WorkerGroup(self._runner, [self]).run()
+
+    def _threads_needed(self) -> int:
+        return self._concurrency + self._SPARE_THREADS
 
     def _hurry(self) -> None:
-        self._runner.is_abandoned = True
-        self._deadline = min(self._deadline, time.monotonic() + _ABANDON_TIMEOUT)
+        self._is_hurried = True
         self._to_acquire.set()
 
     def _serve(self) -> None:
@@ -109,7 +104,6 @@ class Worker:
         self._to_acknowledge.set()
         acknowledger.exception()
         self._standby.close()
-        self._runner.drained()
 
     def _wait_for_handlers(self) -> None:
         self._until(lambda: not self._places.running or self._runner.has_dropped_handlers())
@@ -140,7 +134,7 @@ class Worker:
                     if self._runner.stopping():
                         return
                     now = time.monotonic()
-                    step = None if self._pauses else self._places.next(self._shortest_lock >= _MIN_CARRIED_LOCK and self._carries_from <= now, now)
+                    step = None if self._is_paused() else self._places.next(self._shortest_lock >= _MIN_CARRIED_LOCK and self._carries_from <= now, now)
                     self._is_separate = step is None and bool(self._locks.verdicts)
                 if isinstance(step, Acquire):
                     acquirers.submit(partial(self._stop_on_error, partial(self._fill, step, wait)))
@@ -152,6 +146,9 @@ class Worker:
                 self._to_acquire.clear()
         finally:
             acquirers.close()
+
+    def _is_paused(self) -> bool:
+        return self._pauses > 0
 
     def _fill(self, acquire: Acquire, wait: float) -> None:
         """Sends one acquire, and starts the handlers of its messages."""
@@ -165,8 +162,8 @@ class Worker:
             if found and self._is_too_late(has_waited=wait > 0 and not is_backlog):
                 self._put_back([message["token"] for message in found])
                 found = []
-            for message in found:
-                self._start(message, acquired, began)
+            for start in self._admit(found, acquired, began):
+                start()
                 started += 1
         except BaseException as error:
             halt_if_inherited()
@@ -192,7 +189,11 @@ class Worker:
         """Whether the messages of the acquire that has just returned must be given back."""
         return self._runner.has_dropped_handlers() or (has_waited and self._runner.stopping())
 
-    def _start(self, delivery: _wire.Message, acquired: _wire.Acquired, since: float) -> None:
+    def _admit(self, found: list[_wire.Message], acquired: _wire.Acquired, since: float) -> list[Callable[[], None]]:
+        """Returns a call for each message that takes a place."""
+        return [partial(self._start, delivery) for delivery in found]
+
+    def _start(self, delivery: _wire.Message) -> None:
         message = decode_message(delivery)
         self._runner.start(message, partial(self._handled, message))
 
@@ -341,14 +342,82 @@ class Worker:
             log.warning("the lock of message %s was lost, so it may be processed twice", token)
 
 
-_SERVING: PerProcess[dict[Worker, futures.Future[None]]] = PerProcess(dict)
+class WorkerGroup:
+    """Workers that share a runner, and therefore stop together."""
+
+    def __init__(self, runner: Runner, workers: Sequence[Worker], declare: Declare | None = None) -> None:
+        self._runner, self._workers, self._declare = runner, workers, declare
+        self._deadline = math.inf
+
+    async def run(self) -> None:
+        self._runner.prepare(sum(worker._threads_needed() for worker in self._workers))
+        serving = in_thread(self._serve, "pilgrimage-acquire")
+        groups = _SERVING.get()
+        groups[self] = serving
+        serving.add_done_callback(lambda _: groups.pop(self))
+        try:
+            await self._runner.result(serving)
+        except asyncio.CancelledError:
+            self._runner.abandon()
+            self._hurry()
+            # What is finished should not be delivered again, and what has not begun should.
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._runner.result(serving), _ABANDON_TIMEOUT)
+            raise
+        for worker in self._workers:
+            if worker._failure is not None:
+                raise worker._failure
+
+    def _hurry(self) -> None:
+        self._runner.is_abandoned = True
+        self._deadline = min(self._deadline, time.monotonic() + _ABANDON_TIMEOUT)
+        for worker in self._workers:
+            worker._hurry()
+
+    def _serve(self) -> None:
+        first, *others = self._workers
+        serving = []
+
+        def start() -> None:
+            if self._declare is not None:
+                renew = partial(self._keep_declaring, self._declare, self._declare(first._transport, self._runner.stopping))
+                # A shutdown does not wait for a declaration.
+                in_thread(partial(first._stop_on_error, renew), "pilgrimage-declare")
+            for worker in others:
+                serving.append(in_thread(partial(worker._stop_on_error, worker._serve), "pilgrimage-acquire"))
+
+        first._stop_on_error(start)
+        if first._failure is None:
+            first._stop_on_error(first._serve)
+        for worker in serving:
+            worker.exception()
+        self._runner.drained()
+
+    def _keep_declaring(self, declare: Declare, interval: float) -> None:
+        due = time.monotonic() + interval
+        while not self._runner.stopping():
+            if (left := due - time.monotonic()) > 0:
+                time.sleep(min(left, STOP_CHECK_INTERVAL))
+            else:
+                due = declare(self._workers[0]._transport, self._runner.stopping) + time.monotonic()
+
+    def _end_at_exit(self) -> bool:
+        """Returns whether the exit must wait for the workers."""
+        if not self._runner.is_stranded():
+            if not self._workers[0]._STOPS_HANDLERS:
+                return False
+            # This ends a daemon thread that would restart its worker in a loop.
+            self._runner.exit_with(SystemExit())
+        self._hurry()
+        return True
+
+
+_SERVING: PerProcess[dict[WorkerGroup, futures.Future[None]]] = PerProcess(dict)
 
 
 @atexit.register
 def _end_stranded_workers() -> None:
-    """An event loop can end without cancelling its workers, or without waiting for them. Their threads go on acquiring."""
-    stranded = {worker: serving for worker, serving in _SERVING.get().copy().items() if worker._runner.is_stranded()}
-    for worker in stranded:
-        worker._hurry()
-    for worker, serving in stranded.items():
-        futures.wait([serving], max(worker._deadline - time.monotonic(), 0))
+    """Nothing has stopped a worker in a daemon thread, and an event loop can end without cancelling its workers, or without waiting for them."""
+    stranded = {group: serving for group, serving in _SERVING.get().copy().items() if group._end_at_exit()}
+    for group, serving in stranded.items():
+        futures.wait([serving], max(group._deadline - time.monotonic(), 0))

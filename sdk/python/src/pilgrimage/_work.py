@@ -1,0 +1,78 @@
+"""Works the jobs of one or more queues. All their workers stop together, also when one of them fails."""
+
+import inspect
+from collections.abc import Awaitable, Callable, Sequence
+from typing import NamedTuple, TypedDict, Unpack, cast
+
+from ._handlers import Runner, Stop, TaskRunner, ThreadRunner, check_handler
+from ._job_handler import Around, adapted
+from ._job_policy import Policy
+from ._job_worker import GRACE, JobWorker
+from ._running_job import RunningJob
+from ._time import Duration
+from ._transport import Transport, path
+from ._worker import Declare, WorkerGroup
+
+Handler = Callable[[RunningJob], object]
+
+
+class Assignment(NamedTuple):
+    """A queue, and how its jobs are run. One that `is_serial` runs one job at a time, whatever the options say."""
+
+    queue: str
+    handler: Handler
+    policy: Policy
+    is_serial: bool = False
+    decode: bool = False
+
+
+class WorkOptions(TypedDict, total=False):
+    """How a worker runs. `concurrency` and `processes` apply to each queue."""
+
+    concurrency: int
+    """How many jobs run at once in this process, by default 1."""
+    processes: int | None
+    """How many child processes run one job each. A timeout then ends the handler, and a crash fails only its job."""
+    max_jobs_per_process: int | None
+    """After so many jobs, a child process is replaced."""
+    grace: Duration | None
+    """How long running jobs may take after a shutdown has begun, by default 20 seconds. `None` lifts the limit."""
+    lock: Duration | None
+    """How long a job stays locked if this worker dies."""
+    around: Around | None
+    """Returns a context manager, inside which the handler runs and its error is logged."""
+    stop: Stop | None
+
+
+def work(transport: Transport, assignments: Sequence[Assignment], declare: Declare | None = None, **options: Unpack[WorkOptions]) -> None:
+    """Blocks until the workers have stopped."""
+    runner = ThreadRunner(transport, _handler(assignments, options), options.get("stop"))
+    runner.run(_group(runner, assignments, declare, options).run)
+
+
+async def work_async(transport: Transport, assignments: Sequence[Assignment], declare: Declare | None = None, **options: Unpack[WorkOptions]) -> None:
+    """Unless all handlers are coroutine functions, each is called in a thread, and what it returns is awaited on the caller's loop."""
+    runner = TaskRunner(transport, _handler(assignments, options), options.get("stop"))
+    await runner.run(_group(runner, assignments, declare, options).run)
+
+
+def _handler(assignments: Sequence[Assignment], options: WorkOptions) -> Handler:
+    handlers = {path("queues", assignment.queue): assignment.handler for assignment in assignments}
+    for handler in handlers.values():
+        check_handler(handler)
+
+    def call(job: RunningJob) -> object:
+        return handlers[job._attempt.route](job)
+
+    async def call_async(job: RunningJob) -> object:
+        return await cast(Awaitable[object], call(job))
+
+    return adapted(call_async if all(map(inspect.iscoroutinefunction, handlers.values())) else call, options.get("around"))
+
+
+def _group(runner: Runner, assignments: Sequence[Assignment], declare: Declare | None, options: WorkOptions) -> WorkerGroup:
+    if unknown := options.keys() - WorkOptions.__optional_keys__:
+        raise TypeError(f"unexpected keyword argument {min(unknown)!r}")
+    concurrency, lock, grace = options.get("concurrency", 1), options.get("lock"), options.get("grace", GRACE)
+    workers = [JobWorker(path("queues", it.queue), runner, 1 if it.is_serial else concurrency, it.decode, lock, it.policy, grace) for it in assignments]
+    return WorkerGroup(runner, workers, declare)
