@@ -89,10 +89,14 @@ export function hasCode(error: unknown, ...codes: ErrorCode[]): error is Pilgrim
   return error instanceof PilgrimageError && codes.includes(error.code);
 }
 
+export function withMessage(error: PilgrimageError, message: string): PilgrimageError {
+  const Kind = error.constructor as typeof PilgrimageError;
+  return new Kind(message, error);
+}
+
 /** The same error with the version that the client needs, for a refusal that an older node gives. */
 export function withNeededVersion(error: PilgrimageError, advice = ""): PilgrimageError {
-  const Kind = error.constructor as typeof PilgrimageError;
-  return new Kind(`${error.message}; this client needs nodes of version 0.8.0 or later${advice}`, error);
+  return withMessage(error, `${error.message}; this client needs nodes of version 0.8.0 or later${advice}`);
 }
 
 export const lockLost = (message: string): PilgrimageError => new PilgrimageError(message, { code: "lock_lost", outcome: "refused", retryable: false });

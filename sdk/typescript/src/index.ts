@@ -23,6 +23,14 @@ export type { HeaderValue, Position, RecordOptions, StoredRecord } from "./recor
 export type { ScheduleInfo, ScheduleOptions, Schedules } from "./schedules.js";
 export type { SourceInfo, Sources, SourceSettings } from "./sources.js";
 export type { AttemptOptions, DeliveryAttempt, RotateSecretOptions, Subscription, SubscriptionInfo, Subscriptions, SubscriptionSettings } from "./subscription.js";
+export type { Task, TaskSubmitOptions } from "./task.js";
+export { TaskError, TaskFailedError, TaskPendingError } from "./task_handle.js";
+export type { TaskHandle } from "./task_handle.js";
+export type { DeadJob, TaskOptions } from "./task_rules.js";
+export type { TestJobs } from "./task_testing.js";
+export type { AsJson, OnlyJson, StandardSchema } from "./task_values.js";
+export { Tasks } from "./tasks.js";
+export type { NoArgument, TaskHandler, TasksOptions, TaskWorkOptions } from "./tasks.js";
 export type { Duration } from "./time.js";
 export type { TopicInfo, Topics, TopicSettings, TopicSummary } from "./topics.js";
 export type { AcquiredMessage, Message, WorkOptions } from "./worker.js";

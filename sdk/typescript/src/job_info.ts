@@ -8,6 +8,8 @@ export type JobState = wire.MessageState;
 
 /** The details of a job. Any of them may be missing. Times are milliseconds since the epoch. */
 interface JobDetails {
+  /** The name of its task, which is its header `task`. */
+  task?: string | undefined;
   /** JSON, a string or a `Uint8Array`. Only in a list by state or key, and from `get` with `input`. */
   input?: unknown;
   submittedAt?: number | undefined;
@@ -68,6 +70,7 @@ export function jobInfo<Result, Progress>(job: wire.Job, enumerable = false): Jo
     lastError: job.last_error ?? undefined,
   };
   const details: JobDetails = {
+    task: (job as { task?: string | null }).task ?? undefined,
     input: job.input_base64 == null ? job.input : fromBase64(job.input_base64),
     submittedAt: job.submitted_at ?? undefined,
     startedAt: job.started_at ?? undefined,

@@ -6,14 +6,15 @@ import { IN_WORKERD } from "./host.js";
 import type { RunningJob } from "./job_attempt.js";
 import { type JobEvent, jobEvents, type JobStateEvent } from "./job_events.js";
 import { checkedId, jobId, type JobInfo, jobInfo } from "./job_info.js";
+import { submitInBulk } from "./job_bulk.js";
 import { LONG_WAIT } from "./job_feeds.js";
 import { JobWorker, type JobWorkOptions } from "./job_worker.js";
 import { PAGE_MAX } from "./messages.js";
-import { integer, onlyOptions, pathOf } from "./options.js";
+import { integer, onlyOptions, pathOf, timeLimit } from "./options.js";
 import { longPoll } from "./polls.js";
 import { RECORD_OPTIONS } from "./records.js";
 import { Write } from "./lane.js";
-import type { Sharing } from "./sharing.js";
+import type { JobTarget, Sharing } from "./sharing.js";
 import { type Duration, durationText, milliseconds, sleep } from "./time.js";
 import { baseUrls, type Call, queryString, type Transport } from "./transport.js";
 import type * as wire from "./wire.js";
@@ -21,6 +22,8 @@ import type * as wire from "./wire.js";
 export interface SubmitOptions extends Omit<PublishOptions, "expectedOffset"> {
   /** One of the queue's topics. Default: that of the queue's name. */
   topic?: string | undefined;
+  /** How long all attempts to store the job may take together. Default: only the client's `timeout` and `retryFor` limit them. */
+  deadline?: Duration | undefined;
 }
 
 export interface GetJobOptions {
@@ -39,14 +42,16 @@ interface ListOptions {
   state?: JobFilter | readonly JobFilter[] | undefined;
   /** Leave it out to list the jobs of all keys. `undefined` and `null` are refused. */
   key?: string | Uint8Array;
+  /** The name of a task. */
+  task?: string | undefined;
   /** Default: 100. */
   limit?: number | undefined;
-  /** The `nextPageToken` of a page with the same `state` and `key`. */
+  /** The `nextPageToken` of a page with the same filters. */
   pageToken?: string | undefined;
 }
 
-/** At least one of `state` and `key` must have a value. */
-export type ListJobsOptions = ListOptions & ({ state: ListOptions["state"] } | { key: string | Uint8Array });
+/** At least one of `state`, `key` and `task` must have a value. */
+export type ListJobsOptions = ListOptions & ({ state: ListOptions["state"] } | { key: string | Uint8Array } | { task: ListOptions["task"] });
 
 export interface JobPage {
   jobs: JobInfo[];
@@ -61,7 +66,7 @@ export interface EventsUrlOptions {
   baseUrl?: string | undefined;
 }
 
-const SUBMIT_OPTIONS = [...RECORD_OPTIONS, "topic", "encode", "idempotencyKey"] as const;
+const SUBMIT_OPTIONS = [...RECORD_OPTIONS, "topic", "encode", "idempotencyKey", "deadline"] as const;
 /** A node that is shutting down responds at once, and must not be polled in a tight loop. */
 const POLL_BACKOFF = 100;
 
@@ -85,6 +90,11 @@ export class Jobs {
     this.#replacedPublish = replacedPublish;
   }
 
+  /** @internal For `Tasks`, which may come from another copy of this package than its client. */
+  get internals(): { transport: Transport; consumers: Consumers } {
+    return { transport: this.#transport, consumers: this.#consumers };
+  }
+
   /** Stores a job as `client.publish` stores a record, and returns its id. It creates a missing queue, and refuses a topic that the queue does not read. */
   submit(value: unknown, options: SubmitOptions = {}): Promise<string> {
     return this.#transport.writes.track(this.#submit(value, options));
@@ -92,12 +102,32 @@ export class Jobs {
 
   async #submit(value: unknown, options: SubmitOptions): Promise<string> {
     onlyOptions(options, SUBMIT_OPTIONS);
-    const { topic = this.#queue, ...record } = options;
-    const publish = this.#replacedPublish();
+    const { topic = this.#queue, deadline, ...record } = options;
+    const publish = deadline === undefined && this.#replacedPublish();
     if (publish) return jobId(topic, await publish(topic, value, record));
     const write = new Write(value, options);
     const token = this.#transport.callerToken();
-    return await this.#sharing.submits(this.#path, topic, write.encode, token && (await token)).add(write);
+    return await this.#sharing.submits(this.#target(options, token && (await token))).add(write);
+  }
+
+  /**
+   * Stores a job for each value in full requests, one after another, and returns the ids in order. `deadline` is for each request.
+   * If it fails, the error has the `ids` of the earlier requests, whose jobs are stored.
+   */
+  submitMany(values: Iterable<unknown> | AsyncIterable<unknown>, options: SubmitOptions = {}): Promise<string[]> {
+    return this.#transport.writes.track(this.#submitMany(values, options));
+  }
+
+  async #submitMany(values: Iterable<unknown> | AsyncIterable<unknown>, options: SubmitOptions): Promise<string[]> {
+    onlyOptions(options, SUBMIT_OPTIONS);
+    return submitInBulk(values, options, async ({ records, headers }) => {
+      const to = this.#target(options, await this.#transport.callerToken());
+      return this.#sharing.appendJobs(to, records, { headers, deadline: performance.now() + to.deadline }, false);
+    });
+  }
+
+  #target({ topic = this.#queue, encode = false, deadline = Infinity }: SubmitOptions, token: string | undefined): JobTarget {
+    return { queuePath: this.#path, topic, encode, token, deadline: timeLimit("deadline", deadline) };
   }
 
   /** Returns a job as soon as it has ended, or else as it is after `wait`. The wait outlasts outages, which only `signal` keeps from prolonging it. */
@@ -160,23 +190,23 @@ export class Jobs {
     return jobInfo(await this.#transport.json<wire.Job>("POST", `${this.#pathOf(id)}/retry`), true);
   }
 
-  /** A page of the jobs in a `state` or with a `key`, newest first. It may be short although more follow, but only the last can be empty. */
+  /** A page of the jobs in a `state`, with a `key` or of a `task`, newest first. It may be short although more follow, but only the last can be empty. */
   list(options: ListJobsOptions): Promise<JobPage>;
   /** The first `limit` running and retrying jobs (default: 100), without their progress. */
   list(options?: { limit?: number | undefined }): Promise<JobInfo[]>;
   async list(options: ListOptions = {}): Promise<JobPage | JobInfo[]> {
-    onlyOptions(options, ["state", "key", "limit", "pageToken"]);
+    onlyOptions(options, ["state", "key", "task", "limit", "pageToken"]);
     const limit = integer("limit", options.limit ?? 100, 1, Number.MAX_SAFE_INTEGER);
-    const [state, key] = [options.state?.toString(), exact("the key", options.key)];
+    const [state, key, task] = [options.state?.toString(), exact("the key", options.key), options.task];
     // A key that is missing by mistake must not list the jobs of all users.
     if ("key" in options && typeof key !== "string" && !isBytes(key)) throw new TypeError("the key must be a string or a Uint8Array; leave it out to list the jobs of all keys");
     // The names decide, as in the overloads.
-    const isFiltered = "state" in options || "key" in options || "pageToken" in options;
-    if (isFiltered && state === undefined && key === undefined) throw new TypeError('state and key are both undefined; to list every job, pass state: "all"');
+    const isFiltered = "state" in options || "key" in options || "task" in options || "pageToken" in options;
+    if (isFiltered && state === undefined && key === undefined && task === undefined) throw new TypeError('state, key and task are all undefined; to list every job, pass state: "all"');
     const found: JobInfo[] = [];
     let token = options.pageToken || undefined;
     do {
-      const query = { state, key, limit: Math.min(limit - found.length, PAGE_MAX), page_token: token };
+      const query = { state, key, task, limit: Math.min(limit - found.length, PAGE_MAX), page_token: token };
       const page: wire.JobList = await this.#transport.json("GET", `${this.#path}/jobs`, { query });
       found.push(...page.jobs.map((job) => jobInfo(job, isFiltered)));
       token = page.next_page_token ?? undefined;

@@ -3,7 +3,7 @@
 import { randomId } from "./bytes.js";
 import { isDate } from "./time.js";
 
-const DEPTH_MAX = 128;
+export const DEPTH_MAX = 128;
 
 /** As `JSON.stringify`, but writes bigints, and refuses what that would silently change into `null` or `{}`. */
 export const stringify = (value: unknown): string => write(value, false, 0);

@@ -37,6 +37,12 @@ export interface Destination<T> {
   valueAt(position: Position): T;
   /** Jobs have none, because a queue delivers those of one partition side by side. */
   spread?: Spread;
+  /** How long all attempts to store a record may take together. */
+  deadline?: number;
+}
+
+export function checkIdempotencyKey(key: string | undefined): void {
+  if (key !== undefined && !IDEMPOTENCY_KEY.test(key)) throw new TypeError("idempotencyKey must have 1 to 255 printable ASCII characters, without spaces around them");
 }
 
 export interface WriteOptions extends RecordOptions {
@@ -59,7 +65,7 @@ export class Write {
 
   constructor(value: unknown, options: WriteOptions) {
     const { encode = false, idempotencyKey: key } = options;
-    if (key !== undefined && !IDEMPOTENCY_KEY.test(key)) throw new TypeError("idempotencyKey must have 1 to 255 printable ASCII characters, without spaces around them");
+    checkIdempotencyKey(key);
     this.encode = encode;
     this.key = key;
     this.text = serialise(value, options, encode, {});
@@ -168,8 +174,12 @@ export class Lane<T> {
   }
 
   async #sendAlone(write: Write): Promise<T> {
-    const [value] = await this.destination.append([write.text], write.call());
+    const [value] = await this.destination.append([write.text], { ...write.call(), deadline: this.#deadlineFromNow() });
     return value!;
+  }
+
+  #deadlineFromNow(): number {
+    return performance.now() + (this.destination.deadline ?? Infinity);
   }
 
   #schedule(): void {
@@ -189,15 +199,17 @@ export class Lane<T> {
     for (const group of isolates ? byPlacement(entries) : [entries]) for (const batch of batchesOf(group)) void this.#send(batch);
   }
 
-  async #send(batch: Array<Entry<T>>): Promise<void> {
+  async #send(batch: Array<Entry<T>>, deadline = this.#deadlineFromNow()): Promise<void> {
     const request = { sentAt: performance.now() };
     this.#requests.add(request);
     this.#awaited.add(request);
     // An instrumented `fetch` adds the active span to the request, and the node adds that to the records without one.
     const { write } = batch.find((entry) => !entry.write.trace.traceparent) ?? batch[0]!;
     const call: Call = batch.length === 1 ? write.call() : { headers: { "idempotency-key": randomId() } };
+    call.deadline = deadline;
+    const retryFor = Math.min(this.transport.retryFor, deadline - request.sentAt);
     // The CORS rules of a gateway may not allow the header.
-    if (batch.length > 1 && !IN_BROWSER && this.transport.retryFor >= PARTIAL_RETRY_FOR) call.headers![PARTIAL_WAIT] = "1s";
+    if (batch.length > 1 && !IN_BROWSER && retryFor >= PARTIAL_RETRY_FOR) call.headers![PARTIAL_WAIT] = "1s";
     let parts: Array<Array<Entry<T>>> = [];
     let isUncertain = false;
     call.onFailure = (error) => {
@@ -218,10 +230,10 @@ export class Lane<T> {
       else {
         // No node responds like this, but a mock server that expects one record does.
         this.#canShare = false;
-        for (const entry of batch) void this.#send([entry]);
+        for (const entry of batch) void this.#send([entry], deadline);
       }
     } catch (error) {
-      for (const part of parts) void this.#send(part);
+      for (const part of parts) void this.#send(part, deadline);
       const bad = error instanceof PilgrimageError && !error.retryable ? batch[error.problem?.record ?? -1] : undefined;
       if (parts.length === 0) for (const entry of batch) entry.reject(bad && entry !== bad ? bystanderError(error as PilgrimageError) : error);
     }

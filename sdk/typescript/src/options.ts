@@ -1,5 +1,7 @@
 // Checks of arguments, and the mapping between the API's snake_case and this package's camelCase.
 
+import { type Duration, milliseconds } from "./time.js";
+
 /** Refuses an unknown option, which plain JavaScript would otherwise ignore. */
 export function onlyOptions<T extends object>(options: T, names: ReadonlyArray<keyof T>): void {
   if (typeof options !== "object") throw new TypeError(`options must be an object, not a ${typeof options}`);
@@ -12,6 +14,13 @@ export function integer(name: string, value: number, min: number, max: number): 
   if (Number.isInteger(value) && value >= min && value <= max) return value;
   const given = typeof value === "number" || value == null ? value : `a value of the type ${typeof value}`;
   throw new RangeError(`${name} must be an integer from ${min} to ${max}, not ${given}`);
+}
+
+/** A time limit in milliseconds. Zero is refused, because it could be meant as no limit. */
+export function timeLimit(name: string, duration: Duration): number {
+  const limit = milliseconds(name, duration);
+  if (limit === 0) throw new RangeError(`${name} must be greater than 0; Infinity turns it off`);
+  return limit;
 }
 
 /** The path of one object of a collection. */

@@ -15,6 +15,19 @@ import type * as wire from "./wire.js";
 /** What the client's `token` function has returned for a call. It may depend on the caller, as through `AsyncLocalStorage`. */
 type Token = string | undefined;
 
+/** What the jobs of one request have in common. */
+export interface JobTarget {
+  queuePath: string;
+  topic: string;
+  encode: boolean;
+  token: Token;
+  /** How long all attempts of a request may take together. */
+  deadline: number;
+}
+
+/** A proxy that buffers responses holds the ids back until the wait has ended, which must not use up a short deadline. */
+const FOLLOW_DEADLINE_MIN = 5000;
+
 /** Makes the node check a plain write as a submission to this queue. */
 const asJobs = (call: Call, queuePath: string | undefined): Call =>
   queuePath ? { ...call, headers: { ...call.headers, "pilgrimage-queue": queuePath.slice(queuePath.lastIndexOf("/") + 1) } } : call;
@@ -39,22 +52,27 @@ export class Sharing {
     });
   }
 
-  submits(queuePath: string, topic: string, encode: boolean, token: Token): Lane<string> {
-    const path = pathOf("topics", topic);
-    return this.#submits.get(`${queuePath} ${path} ${encode} ${token}`, () => {
-      const valueAt = (position: Position) => jobId(topic, position);
-      const append = async (records: string[], own: Call) => {
-        if (!this.transport.mayShare()) return (await this.append(path, records, { ...asJobs(own, queuePath), token, query: { encode } })).map(valueAt);
-        const waits = this.waits(queuePath, topic, token);
-        const [wait, sentAt] = [waits.submitWait(), performance.now()];
-        const query = { topic, encode, wait: wait > 0 && `${wait}ms` };
-        const call: Call = { ...own, token, query, wait, body: `{"jobs":[${records.join(",")}]}`, hasRecords: true };
-        const response = await postJobs(this.transport, queuePath, call);
-        waits.onSubmitted(response, sentAt, wait);
-        return response.ids;
-      };
-      return new Lane({ append, valueAt }, this.transport);
+  submits(to: JobTarget): Lane<string> {
+    const { queuePath, topic, encode, token, deadline } = to;
+    return this.#submits.get(`${queuePath} ${pathOf("topics", topic)} ${encode} ${deadline} ${token}`, () => {
+      const append = (records: string[], call: Call) => this.appendJobs(to, records, call, true);
+      return new Lane({ append, valueAt: (position) => jobId(topic, position), deadline }, this.transport);
     });
+  }
+
+  /** Stores jobs in one request, and returns their ids. With `mayFollow`, its response can also bring their endings. */
+  async appendJobs({ queuePath, topic, encode, token, deadline }: JobTarget, records: string[], own: Call, mayFollow: boolean): Promise<string[]> {
+    if (!this.transport.mayShare()) {
+      const positions = await this.append(pathOf("topics", topic), records, { ...asJobs(own, queuePath), token, query: { encode } });
+      return positions.map((position) => jobId(topic, position));
+    }
+    const waits = this.waits(queuePath, topic, token);
+    const [wait, sentAt] = [mayFollow && deadline >= FOLLOW_DEADLINE_MIN ? waits.submitWait() : 0, performance.now()];
+    const query = { topic, encode, wait: wait > 0 && `${wait}ms` };
+    const call: Call = { ...own, token, query, wait, body: `{"jobs":[${records.join(",")}]}`, hasRecords: true };
+    const response = await postJobs(this.transport, queuePath, call);
+    waits.onSubmitted(response, sentAt, wait);
+    return response.ids;
   }
 
   waits(queuePath: string, topic: string, token: Token): Feeds {

@@ -2,8 +2,15 @@
 
 type Carrier = Record<string, string>;
 
+interface Span {
+  recordException(error: unknown): void;
+  setStatus(status: { code: number }): void;
+  end(): void;
+}
+
 /** What an OpenTelemetry SDK registers, so that all copies of `@opentelemetry/api` 1.x share it. */
 interface Registered {
+  trace?: { getTracer(name: string): { startActiveSpan<T>(name: string, options: object, run: (span: Span) => T): T } };
   context?: { active(): unknown; with<T>(context: unknown, run: () => T): T };
   propagation?: {
     inject(context: unknown, carrier: Carrier, setter: object): void;
@@ -11,6 +18,8 @@ interface Registered {
   };
 }
 
+const CONSUMER_SPAN = 4;
+const ERROR_STATUS = 2;
 const KEY = Symbol.for("opentelemetry.js.api.1");
 // Read here and not imported: an optional import is asynchronous, and bundlers fail on a missing package.
 const registered = () => (globalThis as { [KEY]?: Registered })[KEY] ?? {};
@@ -48,4 +57,23 @@ export function inTraceOf<T>(record: { rawHeaders: Array<[string, unknown]> }, r
   const carrier: Carrier = {};
   for (const [name, value] of record.rawHeaders) if (typeof value === "string") setter.set(carrier, name.toLowerCase(), value);
   return context.with(propagation.extract(context.active(), carrier, getter), run);
+}
+
+/** Calls `run` in a new span, if there is an SDK. The span records an error only if `isFailure` holds for it. */
+export function inSpan(name: string, attributes: Record<string, string>, run: () => unknown, isFailure: (error: unknown) => boolean): unknown {
+  const tracer = registered().trace?.getTracer("pilgrimage-client");
+  if (!tracer) return run();
+  return tracer.startActiveSpan(name, { kind: CONSUMER_SPAN, attributes }, async (span) => {
+    try {
+      return await run();
+    } catch (error) {
+      if (isFailure(error)) {
+        span.recordException(error ?? String(error));
+        span.setStatus({ code: ERROR_STATUS });
+      }
+      throw error;
+    } finally {
+      span.end();
+    }
+  });
 }

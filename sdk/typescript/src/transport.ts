@@ -8,7 +8,7 @@ import { type HttpRequest, type HttpResponse, isSignalOfHost } from "./http.js";
 import { chooseHttp, type HttpChoice } from "./http_choice.js";
 import { parse, stringify } from "./json.js";
 import { hasLines, Lines } from "./lines.js";
-import { onlyOptions } from "./options.js";
+import { onlyOptions, timeLimit } from "./options.js";
 import { PendingWrites } from "./pending_writes.js";
 import { onAbort } from "./signals.js";
 import { after, type Duration, milliseconds, sleep, Stopwatch } from "./time.js";
@@ -55,6 +55,8 @@ export interface Call {
   /** Shorten the client's `timeout` and `retryFor`. */
   timeout?: number;
   retryFor?: number;
+  /** When the last attempt must have ended, by `performance.now()`. */
+  deadline?: number | undefined;
   /** How long the request asks the node to wait, which is added to the timeout. */
   wait?: number;
   /** Ends the retries, and the attempt in flight unless `finishAttempt` is set. */
@@ -151,9 +153,8 @@ export class Transport {
     if (typeof crypto === "undefined") throw new TypeError("Web Crypto is missing; run Node.js 18 with --experimental-global-webcrypto");
     this.#options = { ...options };
     this.#http = chooseHttp(options);
-    this.#timeout = milliseconds("timeout", options.timeout ?? "30s");
+    this.#timeout = timeLimit("timeout", options.timeout ?? "30s");
     this.retryFor = milliseconds("retryFor", options.retryFor ?? "60s");
-    if (this.#timeout === 0) throw new RangeError("timeout must be greater than 0; Infinity turns it off");
     this.#compress = options.compress ?? !this.#urls.every((url) => isLoopback(new URL(url).hostname));
     if (typeof this.#compress !== "boolean") throw new TypeError("compress must be true or false");
     if (typeof (options.share ?? false) !== "boolean") throw new TypeError("share must be true or false");
@@ -235,6 +236,7 @@ export class Transport {
     if (text) format["content-type"] = "application/json";
     if (compressed) format["content-encoding"] = "gzip";
     const retryFor = Math.min(call.retryFor ?? Infinity, this.retryFor);
+    const timeLeft = () => (call.deadline ?? Infinity) - performance.now();
     let node = this.#current;
     let uncertain = false;
     for (let attempt = 1; ; attempt++) {
@@ -246,7 +248,10 @@ export class Transport {
         const token = pinned ?? (typeof this.#options.token === "function" ? await this.callerToken() : this.#options.token);
         const headers = Object.assign({}, call.headers, this.#credentials(token), format);
         call.signal?.throwIfAborted();
-        return await this.#attempt(`${method} ${url}${path}`, url + path + queryString(call.query), { method, headers, body }, call);
+        // A node that hangs must leave time for the others.
+        const share = Math.max(timeLeft(), 0) / (attempt < this.#urls.length ? 2 : 1);
+        const timeout = Math.min(Math.min(call.timeout ?? Infinity, this.#timeout) + (call.wait ?? 0), share);
+        return await this.#attempt(`${method} ${url}${path}`, url + path + queryString(call.query), { method, headers, body }, call, timeout);
       };
       const reply = await (call.inTurn ? call.inTurn(ask) : ask());
       const failed = reply instanceof PilgrimageError;
@@ -266,7 +271,7 @@ export class Transport {
       // A proxy's error page has a fixed Retry-After, which may outlast `retryFor`, a lock or a session.
       const longest = !error.problem && (error.status ?? 0) >= 500 ? BACKOFF_MAX : Infinity;
       const pause = Math.max(backoff, failed ? 0 : Math.min(retryAfter(reply.headers), longest));
-      const givesUp = call.onFailure?.(error) || !error.retryable || (uncertain && call.unsafe) || stopwatch.elapsed() + pause > retryFor;
+      const givesUp = call.onFailure?.(error) || !error.retryable || (uncertain && call.unsafe) || stopwatch.elapsed() + pause > retryFor || pause >= timeLeft();
       if (error.retryable && (error.status ?? 500) >= 500) {
         const next = (node + 1) % this.#urls.length;
         // A node that responds with 503 may be cut off from the others, or only lack one partition. Other calls stay with it for now.
@@ -300,8 +305,7 @@ export class Transport {
     return this.#options.token === undefined ? undefined : bearer(token!);
   }
 
-  async #attempt(what: string, url: string, request: HttpRequest, call: Call): Promise<Reply | UnavailableError> {
-    const timeout = Math.min(call.timeout ?? Infinity, this.#timeout) + (call.wait ?? 0);
+  async #attempt(what: string, url: string, request: HttpRequest, call: Call, timeout: number): Promise<Reply | UnavailableError> {
     const signal = call.finishAttempt ? undefined : call.signal;
     const { response: responded, abort } = this.#http.send(url, request);
     let hasTimedOut = false;

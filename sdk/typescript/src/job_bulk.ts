@@ -1,0 +1,56 @@
+// Packs the jobs of `submitMany` into requests.
+
+import { byteLength, randomId } from "./bytes.js";
+import { checkIdempotencyKey, type WriteOptions } from "./lane.js";
+import { serialise } from "./records.js";
+import { currentTrace } from "./trace.js";
+
+/** The most that a node takes in a request. */
+const REQUEST_JOBS = 10_000;
+/** Many proxies refuse more than 1 MiB. A larger job is sent alone. */
+const REQUEST_BYTES = 1_000_000;
+
+interface BulkRequest {
+  records: string[];
+  headers: Record<string, string>;
+}
+
+export function checkIterable(values: unknown): void {
+  const isIterable = typeof values === "object" && values !== null && (Symbol.iterator in values || Symbol.asyncIterator in values);
+  if (!isIterable) throw new TypeError("submitMany takes an array or another iterable, with one item for each job");
+}
+
+/** The same values give the same requests, so a call can be repeated under its idempotency key. */
+async function* fullRequests(values: Iterable<unknown> | AsyncIterable<unknown>, options: WriteOptions): AsyncGenerator<BulkRequest, void> {
+  checkIterable(values);
+  const { encode = false, idempotencyKey = randomId() } = options;
+  checkIdempotencyKey(idempotencyKey);
+  // The rest is for the number of the request.
+  if (idempotencyKey.length > 240) throw new TypeError("the idempotencyKey of submitMany must have at most 240 characters");
+  const trace = currentTrace();
+  let [records, bytes, count] = [[] as string[], 0, 0];
+  const request = (): BulkRequest => ({ records, headers: { ...trace, "idempotency-key": `${idempotencyKey}-${count++}` } });
+  for await (const value of values) {
+    const record = serialise(value, options, encode, {});
+    const own = byteLength(record) + 1;
+    if (records.length === REQUEST_JOBS || (records.length > 0 && REQUEST_BYTES < bytes + own)) {
+      yield request();
+      [records, bytes] = [[], 0];
+    }
+    records.push(record);
+    bytes += own;
+  }
+  if (records.length > 0) yield request();
+}
+
+/** Stores one request after another, and returns the ids in order. An error gets the `ids` of the requests before it. */
+export async function submitInBulk(values: Iterable<unknown> | AsyncIterable<unknown>, options: WriteOptions, store: (request: BulkRequest) => Promise<string[]>): Promise<string[]> {
+  const ids: string[] = [];
+  try {
+    for await (const request of fullRequests(values, options)) ids.push(...(await store(request)));
+    return ids;
+  } catch (error) {
+    Reflect.set(Object(error), "ids", ids);
+    throw error;
+  }
+}

@@ -1,0 +1,82 @@
+// The job of a task, as its caller follows it.
+
+import { NotFoundError, shareClasses } from "./errors.js";
+import { checkedId, type JobInfo, type JobState } from "./job_info.js";
+import type { EventsUrlOptions, GetJobOptions, Jobs } from "./jobs.js";
+import { onlyOptions } from "./options.js";
+
+/** Where the jobs of a queue are: in the cluster, or in the memory of a test. */
+export type JobStore = Pick<Jobs, "submit" | "submitMany" | "get" | "cancel" | "eventsUrl">;
+
+/** A job has no result to return. The stack trace of its last failure follows that of this error. */
+export class TaskError extends Error {
+  override name = "TaskError";
+  readonly state: JobState;
+  /** The job's last error, or why a job that is done has no result. */
+  readonly error: string | undefined;
+
+  constructor(
+    task: string,
+    readonly job: JobInfo,
+  ) {
+    const error = job.state === "done" ? (job.resultError ?? (job.resultExpired ? "retention has deleted its result" : "it has no result")) : job.lastError;
+    super(`task ${task}: the job ${job.id} ${job.ended ? "is" : "has not ended, and is"} ${job.state}${error ? `: ${error}` : ""}`);
+    this.state = job.state;
+    this.error = error;
+    if (job.stack) this.stack += `\nIn the worker: ${job.stack}`;
+  }
+}
+
+/** The job is dead or cancelled, or it is done and its result was not stored or has expired. */
+export class TaskFailedError extends TaskError {
+  override name = "TaskFailedError";
+}
+
+/** The job has not ended yet. */
+export class TaskPendingError extends TaskError {
+  override name = "TaskPendingError";
+}
+
+shareClasses({ TaskError, TaskFailedError, TaskPendingError });
+
+export class TaskHandle<Result = unknown> {
+  /** Keep it to get this handle again from `task.handle(id)`. */
+  readonly id: string;
+  readonly #jobs: JobStore;
+  readonly #task: string;
+
+  /** @internal */
+  constructor(jobs: JobStore, task: string, id: string) {
+    this.id = checkedId(id);
+    this.#jobs = jobs;
+    this.#task = task;
+  }
+
+  /** The job's state, progress and result, as from `jobs.get`. The job of another task is not found. */
+  async get<Progress = unknown>(options: GetJobOptions = {}): Promise<JobInfo<Result, Progress>> {
+    const job = await this.#jobs.get<Result, Progress>(this.id, options);
+    // The node cannot name the task once retention has deleted the job's record.
+    if ((job.task ?? this.#task) === this.#task) return job;
+    throw new NotFoundError(`the job ${this.id} is not one of the task ${this.#task}`, { code: "record_not_found", outcome: "refused", retryable: false });
+  }
+
+  /** What the handler has returned. Throws a `TaskFailedError` if the job has ended without that, and a `TaskPendingError` if it outlasts `wait` (default: 0). */
+  async result(options: Omit<GetJobOptions, "input"> = {}): Promise<Result> {
+    onlyOptions(options, ["wait", "signal"]);
+    const job = await this.get(options);
+    if (!job.ended) throw new TaskPendingError(this.#task, job);
+    if (job.result === undefined) throw new TaskFailedError(this.#task, job);
+    return job.result;
+  }
+
+  /** Cancels the job in any state, and returns it. One that has ended stays as it is. */
+  async cancel(): Promise<JobInfo<Result>> {
+    await this.get();
+    return this.#jobs.cancel(this.id);
+  }
+
+  /** The URL for a page's `EventSource`. Ids can be guessed, so check first that the job is the user's. */
+  eventsUrl(options: EventsUrlOptions = {}): Promise<string> {
+    return this.#jobs.eventsUrl(this.id, options);
+  }
+}
