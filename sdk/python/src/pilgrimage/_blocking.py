@@ -284,10 +284,36 @@ class JobCalls:
         self._twin: AsyncJobCalls = twin
 
     def submit(
-        self, value: object, *, topic: str | None = None, encode: bool = False, idempotency_key: str | None = None, **options: Unpack[RecordOptions]
+        self,
+        value: object,
+        *,
+        topic: str | None = None,
+        encode: bool = False,
+        idempotency_key: str | None = None,
+        deadline: Duration | None = None,
+        **options: Unpack[RecordOptions],
     ) -> str:
-        """Stores a job, and returns its id. It creates a missing queue. `topic` is one of the queue's topics, by default that of the queue's name."""
-        return finish(self._twin.submit(value, topic=topic, encode=encode, idempotency_key=idempotency_key, **options))
+        """Stores a job, and returns its id. It creates a missing queue. `topic` is one of the queue's topics, by default that of the queue's name.
+
+        `deadline` is the time for all attempts together, in place of the client's `retry_for`.
+        """
+        return finish(self._twin.submit(value, topic=topic, encode=encode, idempotency_key=idempotency_key, deadline=deadline, **options))
+
+    def submit_many(
+        self,
+        values: Iterable[object],
+        *,
+        topic: str | None = None,
+        encode: bool = False,
+        idempotency_key: str | None = None,
+        deadline: Duration | None = None,
+        **options: Unpack[RecordOptions],
+    ) -> list[str]:
+        """Stores a job for each value in full requests, and returns the ids in order. `deadline` is for each request.
+
+        If it fails, the error has the `ids` of the earlier requests, whose jobs are stored.
+        """
+        return finish(self._twin.submit_many(values, topic=topic, encode=encode, idempotency_key=idempotency_key, deadline=deadline, **options))
 
     def get(self, id: str, *, wait: Duration = 0, input: bool = False) -> Job:
         """Waits up to `wait` for a job to end, also through an outage, and returns it as it is then. `input` adds the submitted value."""
@@ -306,14 +332,14 @@ class JobCalls:
         return finish(self._twin.events_url(id, expires_in=expires_in, base_url=base_url))
 
     def list(
-        self, *, state: JobFilter | Iterable[JobFilter] | None = None, key: Key = ..., limit: int = 100, page_token: str | None = None
+        self, *, state: JobFilter | Iterable[JobFilter] | None = None, key: Key = ..., task: str | None = None, limit: int = 100, page_token: str | None = None
     ) -> JobPage:
-        """Up to `limit` jobs in a `state` or with a `key`, newest first. A page may be short although more follow, but only the last can be empty.
+        """Up to `limit` jobs in a `state`, with a `key` or of a `task`, newest first. A page may be short although more follow, but only the last can be empty.
 
-        Without either, the first `limit` running and retrying jobs, by topic, partition and offset, without their progress.
+        Without a filter, the first `limit` running and retrying jobs, by topic, partition and offset, without their progress.
         A `key` of `None` raises `TypeError`, so that a missing user id does not list the jobs of all users.
         """
-        return finish(self._twin.list(state=state, key=key, limit=limit, page_token=page_token))
+        return finish(self._twin.list(state=state, key=key, task=task, limit=limit, page_token=page_token))
 
 
 class RecordCalls:

@@ -1,5 +1,8 @@
 """Errors, by what the caller can do about them."""
 
+from contextlib import suppress
+from typing import Any
+
 from ._wire import Outcome, Problem
 
 
@@ -63,6 +66,14 @@ _BY_STATUS: dict[int, type[PilgrimageError]] = {
 def name_needed_version(error: PilgrimageError, advice: str = "") -> None:
     """For a refusal that an older node gives."""
     error.args = (f"{error}; this client needs nodes of version 0.8.0 or later{advice}",)
+
+
+def note_stored(error: BaseException, name: str, stored: list[Any]) -> None:
+    """Gives the error that has ended a bulk submission an attribute with the jobs that were stored before it."""
+    # The caller's iterable may raise a frozen exception.
+    with suppress(AttributeError):
+        setattr(error, name, stored)
+        error.add_note(f"{len(stored)} jobs were stored before this error, which has them in `{name}`.")
 
 
 def from_problem(what: str, problem: Problem) -> PilgrimageError:

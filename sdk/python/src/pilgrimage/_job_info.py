@@ -23,6 +23,7 @@ class _Details(NamedTuple):
     result_expired: bool = False
     retried_as: str | None = None
     result_error: str | None = None
+    task: str | None = None
 
 
 class _WithDetails:
@@ -33,6 +34,11 @@ class _WithDetails:
     @property
     def _details(self) -> _Details:
         return _Details(*getattr(self, "_stored", ()))
+
+    @property
+    def task(self) -> str | None:
+        """The name of its task, from the header `task`."""
+        return self._details.task
 
     @property
     def stack(self) -> str | None:
@@ -130,6 +136,7 @@ def decode_job(job: _wire.Job) -> Job:
         result_expired=bool(job.get("result_expired")),
         retried_as=job.get("retried_as"),
         result_error=job.get("result_error"),
+        task=job.get("task"),
     )
     object.__setattr__(decoded, "_stored", tuple(details))
     return decoded

@@ -1,6 +1,8 @@
 """Submitting jobs. Once a program waits for those of a queue, the response stays open for their endings."""
 
 import time
+import uuid
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
@@ -8,33 +10,82 @@ from ._errors import PilgrimageError, name_needed_version
 from ._job_feeds import SHORT_WAIT, Feeds
 from ._job_info import job_id
 from ._job_lines import first_ids
-from ._records import Draft, decode_position, json_list
+from ._records import Draft, RecordOptions, decode_position, json_list
 from ._scopes import Scope
 from ._sender import append
 from ._time import duration_text
+from ._trace import current_trace
 from ._transport import Query, Transport, path
-from ._writes import write
+from ._writes import check_key, write
+
+_REQUEST_JOBS = 10_000
+_REQUEST_BYTES = 4 * 2**20
 
 
-async def submit(transport: Transport, route: str, topic: str, draft: Draft, encode: bool, key: str | None) -> str:
+async def submit(transport: Transport, route: str, topic: str, draft: Draft, encode: bool, key: str | None, deadline: float | None) -> str:
+    """`deadline` is the time for all attempts together."""
     scope = await transport.enter()
     try:
-        submission = _Submission(transport, scope, route, topic, encode)
-        result = await write(transport, scope, (route, topic, encode), submission.send, draft, key)
+        submission = _Submission(transport, scope, route, topic, encode, deadline)
+        # The call that leads a shared request ends it at its own deadline.
+        result = await write(transport, scope, (route, topic, encode, deadline), submission.send, draft, key)
     finally:
         scope.leave()
+    return _id_of(topic, result)
+
+
+async def submit_many(transport: Transport, route: str, topic: str, drafts: Iterable[Draft], encode: bool, key: str | None, deadline: float | None, ids: list[str]) -> None:
+    """Stores jobs in full requests, one after another, and adds their `ids` as it goes. `deadline` is for each request."""
+    check_key(key)
+    key = key or uuid.uuid4().hex
+    for number, records in enumerate(_full_requests(drafts)):
+        scope = await transport.enter()
+        try:
+            with transport.writing():
+                submission = _Submission(transport, scope, route, topic, encode, deadline, awaits_endings=False)
+                results = await submission.send(records, f"{key}.{number}", trace=current_trace(), admitted=True)
+        finally:
+            scope.leave()
+        ids += (_id_of(topic, result) for result in results)
+
+
+def _full_requests(drafts: Iterable[Draft]) -> Iterator[list[bytes]]:
+    records: list[bytes] = []
+    size = 0
+    for draft in drafts:
+        if records and size + draft.size > _REQUEST_BYTES:
+            yield records
+            records, size = [], 0
+        records.append(draft.encoded(None))
+        size += draft.size
+        if len(records) == _REQUEST_JOBS:
+            yield records
+            records, size = [], 0
+    if records:
+        yield records
+
+
+def reusable(options: RecordOptions) -> RecordOptions:
+    """The same options with a list of headers, because an iterator would serve only the first job."""
+    headers = options.get("headers") or ()
+    return {**options, "headers": list(headers.items() if isinstance(headers, Mapping) else headers)}
+
+
+def _id_of(topic: str, result: Any) -> str:
     return result if isinstance(result, str) else job_id(topic, *decode_position(result))
 
 
 class _Submission:
-    def __init__(self, transport: Transport, scope: Scope, route: str, topic: str, encode: bool) -> None:
+    def __init__(self, transport: Transport, scope: Scope, route: str, topic: str, encode: bool, deadline: float | None, awaits_endings: bool = True) -> None:
         self._transport, self._scope, self._route, self._topic, self._encode = transport, scope, route, topic, encode
+        self._deadline, self._awaits_endings = None if deadline is None else time.monotonic() + deadline, awaits_endings
         self._topic_route = path("topics", topic)
         # It makes the node check a plain write as a submission.
         self._as_jobs = {"pilgrimage-queue": route.rpartition("/")[2]}
 
     async def send(self, records: list[bytes], key: str, **options: Any) -> list[Any]:
         """Returns ids, or without sharing the positions of a plain write."""
+        options["deadline"] = self._deadline
         if not self._transport.may_share():
             return await append(self._transport, self._topic_route, records, self._encode, key, extra_headers=self._as_jobs, **options)
         try:
@@ -53,7 +104,7 @@ class _Submission:
         for old in expired:
             await old.lines.close()
         with mutex:
-            feed = feeds.begin_submission(self._route) if transport.findings.streams else None
+            feed = feeds.begin_submission(self._route) if self._awaits_endings and transport.findings.streams else None
         if feed is None:
             response = await post(query=query)
             ids = first_ids(response, response.content.partition(b"\n")[0])

@@ -1,24 +1,26 @@
 """Jobs: the messages of a queue, with an id, progress and a result."""
 
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from typing import Literal, Unpack, overload
 from urllib.parse import urlencode
 
 from . import _wire
-from ._errors import ConflictError
-from ._handlers import Stop, TaskRunner
+from ._errors import ConflictError, note_stored
+from ._handlers import Stop
 from ._job_events import EventReader, JobEvent, JobStateEvent
-from ._job_handler import Around, adapted
+from ._job_handler import Around
 from ._job_info import Job, JobFilter, JobPage, checked_id, decode_job, job_route
-from ._job_submits import submit
+from ._job_policy import Policy
+from ._job_submits import reusable, submit, submit_many
 from ._job_waits import Wait
-from ._job_worker import GRACE, JobWorker
+from ._job_worker import GRACE
 from ._records import Draft, RecordOptions
 from ._running_job import RunningJob
-from ._time import Duration, seconds
+from ._time import Duration, positive_seconds, seconds
 from ._tokens import Key, create_token
 from ._transport import Transport, path
 from ._transport import base_url as checked_url
+from ._work import Assignment, work_async
 
 _PAGE_MAX = 1000
 
@@ -30,11 +32,47 @@ class AsyncJobCalls:
         self._transport, self._queue, self._route = transport, queue, path("queues", queue)
 
     async def submit(
-        self, value: object, *, topic: str | None = None, encode: bool = False, idempotency_key: str | None = None, **options: Unpack[RecordOptions]
+        self,
+        value: object,
+        *,
+        topic: str | None = None,
+        encode: bool = False,
+        idempotency_key: str | None = None,
+        deadline: Duration | None = None,
+        **options: Unpack[RecordOptions],
     ) -> str:
-        """Stores a job, and returns its id. It creates a missing queue. `topic` is one of the queue's topics, by default that of the queue's name."""
-        topic = self._queue if topic is None else topic
-        return await submit(self._transport, self._route, topic, Draft(value, options, encode), encode, idempotency_key)
+        """Stores a job, and returns its id. It creates a missing queue. `topic` is one of the queue's topics, by default that of the queue's name.
+
+        `deadline` is the time for all attempts together, in place of the client's `retry_for`.
+        """
+        topic, limit = self._queue if topic is None else topic, None if deadline is None else positive_seconds("deadline", deadline)
+        return await submit(self._transport, self._route, topic, Draft(value, options, encode), encode, idempotency_key, limit)
+
+    async def submit_many(
+        self,
+        values: Iterable[object],
+        *,
+        topic: str | None = None,
+        encode: bool = False,
+        idempotency_key: str | None = None,
+        deadline: Duration | None = None,
+        **options: Unpack[RecordOptions],
+    ) -> list[str]:
+        """Stores a job for each value in full requests, and returns the ids in order. `deadline` is for each request.
+
+        If it fails, the error has the `ids` of the earlier requests, whose jobs are stored.
+        """
+        if isinstance(values, str | bytes | Mapping):
+            raise TypeError(f"submit_many takes the values of several jobs, such as a list, not one {type(values).__name__}")
+        topic, limit = self._queue if topic is None else topic, None if deadline is None else positive_seconds("deadline", deadline)
+        shared = reusable(options)
+        ids: list[str] = []
+        try:
+            await submit_many(self._transport, self._route, topic, (Draft(value, shared, encode) for value in values), encode, idempotency_key, limit, ids)
+        except BaseException as error:
+            note_stored(error, "ids", ids)
+            raise
+        return ids
 
     async def get(self, id: str, *, wait: Duration = 0, input: bool = False) -> Job:
         """Waits up to `wait` for a job to end, also through an outage, and returns it as it is then. `input` adds the submitted value."""
@@ -68,19 +106,20 @@ class AsyncJobCalls:
         return f"{origin or self._transport.current_url}{job_route(self._route, id)}{query}"
 
     async def list(
-        self, *, state: JobFilter | Iterable[JobFilter] | None = None, key: Key = ..., limit: int = 100, page_token: str | None = None
+        self, *, state: JobFilter | Iterable[JobFilter] | None = None, key: Key = ..., task: str | None = None, limit: int = 100, page_token: str | None = None
     ) -> JobPage:
-        """Up to `limit` jobs in a `state` or with a `key`, newest first. A page may be short although more follow, but only the last can be empty.
+        """Up to `limit` jobs in a `state`, with a `key` or of a `task`, newest first. A page may be short although more follow, but only the last can be empty.
 
-        Without either, the first `limit` running and retrying jobs, by topic, partition and offset, without their progress.
+        Without a filter, the first `limit` running and retrying jobs, by topic, partition and offset, without their progress.
         A `key` of `None` raises `TypeError`, so that a missing user id does not list the jobs of all users.
         """
         if key is not ... and not isinstance(key, str | bytes):
             raise TypeError("key must be str or bytes; leave it out to list the jobs of all keys")
-        found, is_filtered = JobPage(), state is not None or key is not ...
+        found, is_filtered = JobPage(), state is not None or key is not ... or task is not None
         states = state if state is None or isinstance(state, str) else ",".join(state)
+        filters = {"state": states, "key": None if key is ... else key, "task": task}
         while True:
-            query = {"state": states, "key": None if key is ... else key, "limit": min(limit - len(found), _PAGE_MAX), "page_token": page_token or None}
+            query = {**filters, "limit": min(limit - len(found), _PAGE_MAX), "page_token": page_token or None}
             page: _wire.JobList = await self._transport.json("GET", f"{self._route}/jobs", query=query)
             found.extend(map(decode_job, page["jobs"]))
             page_token = found.next_page_token = page.get("next_page_token")
@@ -110,8 +149,10 @@ class AsyncJobs(AsyncJobCalls):
         handler: Callable[[RunningJob], object],
         *,
         concurrency: int = 1,
+        processes: int | None = None,
+        max_jobs_per_process: int | None = None,
         timeout: Duration | None = None,
-        grace: Duration = GRACE,
+        grace: Duration | None = GRACE,
         decode: bool = False,
         stop: Stop | None = None,
         lock: Duration | None = None,
@@ -120,7 +161,10 @@ class AsyncJobs(AsyncJobCalls):
         """As `AsyncQueue.work`, and stores what `handler` returns as its job's result.
 
         A handler is stopped when its job is cancelled, after `timeout`, or `grace` after a shutdown has begun. The last uses up no delivery.
+        With `processes`, so many child processes run one job each, and each is replaced after `max_jobs_per_process`.
         `around(job)` returns a context manager, inside which the handler runs and its error is logged.
         """
-        runner = TaskRunner(self._transport, adapted(handler, around), stop)
-        await runner.run(JobWorker(self._route, runner, concurrency, decode, lock, timeout, grace).run)
+        assignment = Assignment(self._queue, handler, Policy(timeout), decode=decode)
+        await work_async(
+            self._transport, [assignment], concurrency=concurrency, processes=processes, max_jobs_per_process=max_jobs_per_process, grace=grace, lock=lock, around=around, stop=stop
+        )

@@ -10,6 +10,8 @@ _MAX_BACKOFF = 2.0
 _MAX_ENDLESS_PAUSE = 10.0
 _FREEZE_MARGIN = 1.0
 _MAX_FREEZES = 3
+# A socket with a timeout of 0 does not wait at all.
+_MIN_TIMEOUT = 0.01
 
 
 @dataclass
@@ -50,6 +52,13 @@ class Attempts:
         if not self._failures:
             self.node = self._cluster.current
         return self._cluster.urls[self.node]
+
+    def limit(self, deadline: float | None, now: float) -> float:
+        """The timeout of the next attempt. A node that hangs leaves half of the time to those that were not tried."""
+        if deadline is None:
+            return self.timeout
+        share = 0.5 if self._failures + 1 < len(self._cluster.urls) else 1
+        return max(min(self.timeout, (deadline - now) * share), _MIN_TIMEOUT)
 
     def succeeded(self) -> None:
         if self._failures:

@@ -22,9 +22,10 @@ from ._group import AsyncGroup, Member, Transaction
 from ._handlers import Stop, ThreadRunner
 from ._http import BlockingHttp, client_options
 from ._job_events import EventReader, JobEvent, JobStateEvent
-from ._job_handler import Around, adapted
+from ._job_handler import Around
 from ._job_info import job_route
-from ._job_worker import GRACE, JobWorker
+from ._job_policy import Policy
+from ._job_worker import GRACE
 from ._jobs import AsyncJobs
 from ._lifetime import CLOSE_TIMEOUT, Lifetime
 from ._producer import Producer, Producers
@@ -37,6 +38,7 @@ from ._subscription import AsyncSubscription, AsyncSubscriptions
 from ._threads import finish
 from ._time import Duration, Start
 from ._transport import Transport, cluster_of, path
+from ._work import Assignment, work
 from ._worker import Worker
 
 
@@ -76,8 +78,10 @@ class Jobs(JobCalls):
         handler: Callable[[RunningJob], object],
         *,
         concurrency: int = 1,
+        processes: int | None = None,
+        max_jobs_per_process: int | None = None,
         timeout: Duration | None = None,
-        grace: Duration = GRACE,
+        grace: Duration | None = GRACE,
         decode: bool = False,
         stop: Stop | None = None,
         lock: Duration | None = None,
@@ -86,10 +90,13 @@ class Jobs(JobCalls):
         """As `Queue.work`, and stores what `handler` returns as its job's result.
 
         A handler is stopped when its job is cancelled, after `timeout`, or `grace` after a shutdown has begun. The last uses up no delivery.
+        With `processes`, so many child processes run one job each, and each is replaced after `max_jobs_per_process`.
         `around(job)` returns a context manager, inside which the handler runs and its error is logged.
         """
-        runner = ThreadRunner(self._twin._transport, adapted(handler, around), stop)
-        runner.run(JobWorker(self._twin._route, runner, concurrency, decode, lock, timeout, grace).run)
+        assignment = Assignment(self._twin._queue, handler, Policy(timeout), decode=decode)
+        work(
+            self._twin._transport, [assignment], concurrency=concurrency, processes=processes, max_jobs_per_process=max_jobs_per_process, grace=grace, lock=lock, around=around, stop=stop
+        )
 
 
 class Group:

@@ -27,6 +27,19 @@ def seconds(duration: Duration) -> float:
     return value
 
 
+def option_seconds(option: str, duration: Duration) -> float:
+    try:
+        return seconds(duration)
+    except (TypeError, ValueError):
+        raise ValueError(f"{option} must be a duration (seconds, a timedelta, or text such as '30s'), not {duration!r}") from None
+
+
+def positive_seconds(option: str, duration: Duration) -> float:
+    if not (value := option_seconds(option, duration)):
+        raise ValueError(f"{option} must be greater than 0")
+    return value
+
+
 def duration_text(duration: Duration) -> str:
     return f"{math.ceil(round(seconds(duration) * 1000, 3))}ms"
 

@@ -1,6 +1,7 @@
 """Requests with retries and failover."""
 
 import logging
+import math
 import random
 import ssl
 import time
@@ -192,6 +193,7 @@ class Transport:
         idempotent: bool = True,
         timeout: float | None = None,
         retry_for: float | None = None,
+        deadline: float | None = None,
         until: Callable[[], bool] | None = None,
         gives_up: Callable[[PilgrimageError], object] | None = None,
         admitted: bool = False,
@@ -202,6 +204,7 @@ class Transport:
     ) -> httpx.Response:
         """Sends a request until it succeeds. With `until`, retries end when that is true instead of after `retry_for`.
 
+        A `deadline`, by the monotonic clock, replaces `retry_for`, and also ends an attempt that is under way.
         A `movable` write that a node has refused gets a new idempotency key, and with it another partition.
         A body that `has_records` may be compressed. A `query` that is a function is called for each attempt.
         `gives_up` sees each failure, and can end the retries. An `admitted` call is inside `writing`. It gets one attempt in any case, and more while `close` waits.
@@ -219,6 +222,7 @@ class Transport:
             headers["idempotency-key"] = idempotency_key
         if shared and not uncertain:
             headers["pilgrimage-partial-wait"] = _PARTIAL_WAIT
+        retry_for = retry_for if deadline is None else math.inf
         attempts = Attempts(self._cluster, writes=method != "GET", idempotent=idempotent, timeout=timeout, retry_for=retry_for, endless=until is not None)
         attempts.uncertain = uncertain
         is_ended = self.lifetime.ends_writes if admitted else self.lifetime.is_over
@@ -230,9 +234,9 @@ class Transport:
             url, began, retry_after = self._cluster.urls[attempts.node], time.monotonic(), ""
             try:
                 # Long polls, heartbeats and acknowledgements have timeouts of their own, and wait for no turn.
-                async with self._http.turn(attempts.timeout) if timeout is None else nullcontext():
+                async with self._http.turn(attempts.limit(deadline, began)) if timeout is None else nullcontext():
                     url, target = attempts.begin(), _target(route, query() if callable(query) else query)
-                    response = await (send or self._http.send)(Request(method, url + target, content, headers, attempts.timeout))
+                    response = await (send or self._http.send)(Request(method, url + target, content, headers, attempts.limit(deadline, time.monotonic())))
             except (httpx.RequestError, ssl.SSLError) as cause:
                 error = _from_exception(f"{method} {url}{route}", cause)
             else:
@@ -246,7 +250,7 @@ class Transport:
                     return response
                 error, retry_after = _from_response(f"{method} {url}{route}", response), response.headers.get("retry-after", "")
             pause = attempts.failed(error, time.monotonic() - began, float(retry_after) if retry_after.isdecimal() else 0, random.random())
-            if (gives_up is not None and gives_up(error)) or pause is None:
+            if (gives_up is not None and gives_up(error)) or pause is None or (deadline is not None and deadline <= time.monotonic() + pause):
                 raise error
             headers.pop("pilgrimage-partial-wait", None)
             if movable and error.code in _PARTITION_REFUSES and not attempts.uncertain:

@@ -59,6 +59,11 @@ async def publish(transport: Transport, topic: str, draft: Draft, encode: bool, 
         scope.leave()
 
 
+def check_key(key: str | None) -> None:
+    if key is not None and not (isinstance(key, str) and key and key.isascii() and key.isprintable() and key == key.strip()):
+        raise ValueError("an idempotency key must be printable ASCII, without white space around it")
+
+
 async def write(transport: Transport, scope: Scope, name: Hashable | None, send: Append, draft: Draft, key: str | None, spread: Spread | None = None) -> Any:
     """Returns what `send` returns for the record, or else its position. Calls with the same `name` and no `key` can share a request.
 
@@ -66,8 +71,7 @@ async def write(transport: Transport, scope: Scope, name: Hashable | None, send:
     """
     # In the request's headers, the trace context may differ when the call is repeated under the same key.
     call = Write(draft, current_trace(), scope.signal())
-    if key is not None and not (key and key.isascii() and key.isprintable() and key == key.strip()):
-        raise ValueError("an idempotency key must be printable ASCII, without white space around it")
+    check_key(key)
     with transport.writing():
         return await _send(transport, scope, name, send, call, key, spread)
 
