@@ -38,6 +38,17 @@ from ._sender import Delivery
 from ._sources import AsyncSources
 from ._subscription import AsyncSubscription, AsyncSubscriptions
 from ._sync import Client, Group, Jobs, Queue
+from ._task import AsyncTask, SubmitOptions, Task
+from ._task_handles import (
+    AsyncTaskHandle,
+    TaskError,
+    TaskFailedError,
+    TaskHandle,
+    TaskPendingError,
+)
+from ._task_rules import DeadJob, TaskOptions
+from ._task_testing import AsyncCollectedJobs, CollectedJobs
+from ._tasks import AsyncTasks, Tasks
 from ._time import Duration
 from ._wire import (
     ApiKey,
@@ -55,6 +66,7 @@ from ._wire import (
 )
 from ._wire import Queue as QueueInfo
 from ._wire import Subscription as SubscriptionInfo
+from ._work import WorkOptions
 
 __all__ = [
     "TOMBSTONE",
@@ -62,6 +74,7 @@ __all__ = [
     "ApiKeys",
     "AsyncApiKeys",
     "AsyncClient",
+    "AsyncCollectedJobs",
     "AsyncGroup",
     "AsyncJobs",
     "AsyncMessages",
@@ -71,11 +84,16 @@ __all__ = [
     "AsyncSources",
     "AsyncSubscription",
     "AsyncSubscriptions",
+    "AsyncTask",
+    "AsyncTaskHandle",
+    "AsyncTasks",
     "AsyncTopics",
     "AuthError",
     "Client",
+    "CollectedJobs",
     "ConflictError",
     "ConsumerTrace",
+    "DeadJob",
     "Delayed",
     "Delivery",
     "DeliveryAttempt",
@@ -113,10 +131,18 @@ __all__ = [
     "SourceSettings",
     "Sources",
     "StopReason",
+    "SubmitOptions",
     "Subscription",
     "SubscriptionInfo",
     "SubscriptionPatch",
     "Subscriptions",
+    "Task",
+    "TaskError",
+    "TaskFailedError",
+    "TaskHandle",
+    "TaskOptions",
+    "TaskPendingError",
+    "Tasks",
     "Topic",
     "TopicPatch",
     "Topics",
@@ -126,5 +152,6 @@ __all__ = [
     "UnavailableError",
     "WaitingKey",
     "WaitingKeys",
+    "WorkOptions",
     "verify_push",
 ]

@@ -1,0 +1,177 @@
+"""A declared task, which submits its jobs."""
+
+import copy
+from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime
+from functools import update_wrapper
+from typing import (
+    Any,
+    Generic,
+    ParamSpec,
+    Protocol,
+    Self,
+    TypedDict,
+    TypeVar,
+    Unpack,
+    cast,
+)
+
+from ._errors import note_stored
+from ._job_info import checked_id
+from ._job_submits import reusable
+from ._records import Draft, RecordOptions, to_json
+from ._task_declaration import Declaration
+from ._task_handles import AsyncTaskHandle, TaskHandle
+from ._task_store import Store, Target
+from ._threads import finish
+from ._time import Duration, positive_seconds
+from ._writes import check_key
+
+P = ParamSpec("P")
+Returned = TypeVar("Returned", covariant=True)
+R = TypeVar("R", covariant=True)
+H = TypeVar("H")
+
+Call = tuple[Any, ...] | Mapping[str, Any]
+"""The positional arguments of one job, or its arguments by name."""
+
+
+class SubmitOptions(TypedDict, total=False):
+    """What `task.options` takes."""
+
+    key: str | bytes | None
+    delay: Duration | datetime | None
+    headers: Mapping[str, str | bytes] | Iterable[tuple[str, str | bytes]] | None
+    idempotency_key: str | None
+    deadline: Duration
+    topic: str
+
+
+class App(Protocol):
+    _store: Store
+    _deadline: float
+
+    def _on_commit(self, send: Callable[[], object]) -> None: ...
+
+
+class _Task(Generic[P, Returned, R]):
+    """`Returned` is what a direct call returns, and `R` the result of a job. They differ for a coroutine function."""
+
+    def __init__(self, app: App, declaration: Declaration) -> None:
+        update_wrapper(self, declaration.function, updated=())
+        self._app, self._declaration = app, declaration
+        self.name, self.queue = declaration.name, declaration.rules.queue
+        self._choose({})
+
+    def __repr__(self) -> str:
+        return f"<task {self.name}>"
+
+    def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> Returned:
+        """Runs the function here and now, without a job."""
+        return cast(Returned, self._declaration.function(*args, **kwargs))
+
+    def options(self, **options: Unpack[SubmitOptions]) -> Self:
+        """The same task, whose jobs are submitted with these options."""
+        if unknown := options.keys() - SubmitOptions.__optional_keys__:
+            raise TypeError(f"a submission has no option {min(unknown)!r}; its options are {', '.join(SubmitOptions.__annotations__)}")
+        task = copy.copy(self)
+        task._choose({**self._options, **options})
+        return task
+
+    def on_commit(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
+        """Submits a job when Django's current transaction commits, or at once outside of one. The job is lost if the process dies in between."""
+        store, draft = self._app._store.blocking(), self._draft(args, kwargs)
+        self._app._on_commit(lambda: finish(store.submit(self._to, draft)))
+
+    def _in_queue(self, queue: str) -> Self:
+        """The same task, whose jobs go to another queue of its app."""
+        task = copy.copy(self)
+        task.queue = queue
+        task._choose(self._options)
+        return task
+
+    def _choose(self, options: SubmitOptions) -> None:
+        headers = list(cast(Iterable[tuple[str, str | bytes]], reusable({"headers": options.get("headers")})["headers"]))
+        if any(str(name).lower() == "task" for name, _ in headers):
+            raise ValueError("the header 'task' holds the task's name, and cannot be set")
+        check_key(key := options.get("idempotency_key"))
+        deadline = positive_seconds("deadline", options.get("deadline", self._app._deadline))
+        self._options: SubmitOptions = {**options, "headers": headers}
+        self._to = Target(self.queue, options.get("topic", self.queue), key, deadline)
+        self._record: RecordOptions = {"key": options.get("key"), "delay": options.get("delay"), "headers": [("task", self.name), *headers]}
+        # Otherwise a bad key, delay or header would be blamed on the arguments.
+        Draft({}, self._record, False)
+
+    def _draft(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> Draft:
+        values = self._declaration.values
+        value = values.encode(args, kwargs)
+        try:
+            return Draft(value, self._record, False)
+        except ValueError:
+            for name, argument in value.items():
+                try:
+                    to_json(argument)
+                except ValueError as error:
+                    raise ValueError(values.misfit(name, f"{error} (JSON has no NaN or infinity)" if "float" in str(error) else error)) from None
+            raise
+
+    def _draft_of(self, call: Call) -> Draft:
+        if isinstance(call, tuple):
+            return self._draft(call, {})
+        if isinstance(call, Mapping):
+            return self._draft((), call)
+        raise TypeError(f"each item of submit_many must be a tuple of arguments, such as (id,), or a dict by name, not a value of type {type(call).__name__}")
+
+    def _handle(self, id: str) -> AsyncTaskHandle[R]:
+        return AsyncTaskHandle(self._declaration, self._app._store.jobs(self.queue), checked_id(id))
+
+    async def _submit(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> AsyncTaskHandle[R]:
+        store = self._app._store
+        return AsyncTaskHandle(self._declaration, store.jobs(self.queue), await store.submit(self._to, self._draft(args, kwargs)))
+
+    async def _submit_many(self, calls: Iterable[Call], wrap: Callable[[AsyncTaskHandle[R]], H]) -> list[H]:
+        store = self._app._store
+        ids: list[str] = []
+
+        def handles() -> list[H]:
+            jobs = store.jobs(self.queue)
+            return [wrap(AsyncTaskHandle(self._declaration, jobs, id)) for id in ids]
+
+        try:
+            await store.submit_many(self._to, map(self._draft_of, calls), ids)
+        except BaseException as error:
+            note_stored(error, "handles", handles())
+            raise
+        return handles()
+
+
+class AsyncTask(_Task[P, Returned, R]):
+    """A function that workers run. Calling it runs it here."""
+
+    async def submit(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncTaskHandle[R]:
+        """Stores a job. Arguments that do not fit raise `TypeError` or `ValueError` before anything is sent."""
+        return await self._submit(args, kwargs)
+
+    async def submit_many(self, calls: Iterable[Call]) -> list[AsyncTaskHandle[R]]:
+        """Stores a job for each tuple or dict of arguments, in full requests. If it fails, the error has the `handles` of the jobs that are stored."""
+        return await self._submit_many(calls, lambda handle: handle)
+
+    def handle(self, id: str) -> AsyncTaskHandle[R]:
+        """The handle of a job that was submitted before. It makes no request."""
+        return self._handle(id)
+
+
+class Task(_Task[P, Returned, R]):
+    """A function that workers run. Calling it runs it here."""
+
+    def submit(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R]:
+        """Stores a job. Arguments that do not fit raise `TypeError` or `ValueError` before anything is sent."""
+        return TaskHandle(finish(self._submit(args, kwargs)))
+
+    def submit_many(self, calls: Iterable[Call]) -> list[TaskHandle[R]]:
+        """Stores a job for each tuple or dict of arguments, in full requests. If it fails, the error has the `handles` of the jobs that are stored."""
+        return finish(self._submit_many(calls, TaskHandle))
+
+    def handle(self, id: str) -> TaskHandle[R]:
+        """The handle of a job that was submitted before. It makes no request."""
+        return TaskHandle(self._handle(id))

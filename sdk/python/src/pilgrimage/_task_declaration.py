@@ -1,0 +1,30 @@
+"""A task as its app knows it, whichever client it has."""
+
+import inspect
+from collections.abc import Callable
+from typing import Any
+
+from ._handlers import check_handler
+from ._task_rules import Rules, TaskOptions
+
+
+class Declaration:
+    """A function, its validated options, and the conversion of its values."""
+
+    def __init__(self, function: Callable[..., Any], queue: str, options: TaskOptions) -> None:
+        # The rest of the package works without msgspec.
+        from ._task_values import Values
+
+        if isinstance(function, str):
+            raise TypeError(f"give a task's name as a keyword: @app.task(name={function!r})")
+        check_handler(function)
+        self.function, self.rules = function, Rules(getattr(function, "__name__", ""), queue, options)
+        self.name, self.values = self.rules.name, Values(self.rules.name, function)
+        if self.rules.cron is not None and self.values.required:
+            raise TypeError(f"task {self.name!r} has cron, so its parameter {self.values.required[0]!r} needs a default")
+        if (hook := self.rules.on_dead) is not None:
+            check_handler(hook)
+            try:
+                inspect.signature(hook).bind(None)
+            except TypeError:
+                raise TypeError(f"on_dead of task {self.name!r} must take one argument, the dead job") from None

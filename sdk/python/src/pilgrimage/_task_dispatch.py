@@ -1,0 +1,81 @@
+"""The handlers of an app's jobs and dead letters. A job's header chooses among the declared tasks, and nothing else."""
+
+import inspect
+import math
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from contextvars import ContextVar
+from typing import Any
+
+from ._handlers import awaited
+from ._job_info import job_id
+from ._outcomes import Reject
+from ._running_job import RunningJob
+from ._task_declaration import Declaration
+from ._task_rules import DeadJob, on_unknown
+from ._task_span import TaskSpan
+from ._transport import log
+
+CURRENT_JOB: ContextVar[RunningJob] = ContextVar("pilgrimage_job")
+_WARNING_INTERVAL = 60
+
+Function = Callable[..., Any]
+
+
+class Dispatch:
+    """Its handlers return an awaitable for a coroutine function. `adapt` replaces a function before it is called."""
+
+    def __init__(self, tasks: Mapping[str, Declaration], adapt: Callable[[Function], Function], is_deleted: Callable[[str], bool]) -> None:
+        self._tasks, self._adapt, self._is_deleted = tasks, adapt, is_deleted
+        self._warned_at = -math.inf
+
+    def run_job(self, job: RunningJob) -> object:
+        if job.task is None:
+            raise Reject("the job has no header 'task', so a worker of tasks cannot run it")
+        if (task := self._tasks.get(job.task)) is None:
+            # The task was removed, and this is one of its last ticks.
+            if isinstance(schedule := job.headers.get("schedule-name"), str) and self._is_deleted(schedule):
+                return None
+            raise self._unknown(job.task, job)
+        try:
+            bound = task.values.bind(task.values.decode(job.value))
+        except TypeError as error:
+            log.error("job %s is rejected: %s", job.id, error)
+            raise Reject(str(error)) from None
+        return self._call(job, task.name, task.function, bound.args, bound.kwargs, task.values.encode_result)
+
+    def run_letter(self, queue: str, letter: RunningJob) -> object:
+        headers = {name.removeprefix("dead-letter-"): str(value) for name, value in letter.header_pairs if name.startswith("dead-letter-")}
+        if headers.get("queue") != queue or letter.task is None:
+            return None
+        if (task := self._tasks.get(letter.task)) is None:
+            raise self._unknown(letter.task, letter)
+        if task.rules.on_dead is None:
+            return None
+        arguments = letter.value
+        with suppress(TypeError):
+            arguments = task.values.decode(arguments)
+        id = job_id(headers["topic"], int(headers["partition"]), int(headers["offset"]), int(headers["timestamp"]))
+        dead = DeadJob(id, task.name, letter.key, arguments, headers.get("lapse") or headers.get("reason", ""), headers.get("stack"), int(headers["attempts"]))
+        return self._call(letter, f"{task.name}.on_dead", task.rules.on_dead, (dead,), {}, lambda _: None)
+
+    def _unknown(self, task: str, job: RunningJob) -> Exception:
+        if self._warned_at + _WARNING_INTERVAL <= (now := time.monotonic()):
+            self._warned_at = now
+            log.warning("this worker does not know the task %r, so job %s waits for another worker", task, job.id)
+        return on_unknown(task, job.attempt, job.failures)
+
+    def _call(self, job: RunningJob, name: str, function: Function, args: tuple[Any, ...], kwargs: dict[str, Any], encode: Callable[[object], object]) -> object:
+        async def later(start: Callable[[], Awaitable[object]]) -> object:
+            with TaskSpan(name, job.id):
+                return encode(await awaited(start()))
+
+        # Each job has a context of its own.
+        CURRENT_JOB.set(job)
+        function = self._adapt(function)
+        if inspect.iscoroutinefunction(function):
+            return later(lambda: function(*args, **kwargs))
+        with TaskSpan(name, job.id):
+            result = function(*args, **kwargs)
+        return later(lambda: result) if inspect.isawaitable(result) else encode(result)

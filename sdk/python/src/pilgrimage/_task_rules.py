@@ -1,0 +1,108 @@
+"""The options of a task, and what becomes of its jobs. No I/O. `sdk/tasks.json` has the cases that all clients share."""
+
+import re
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Any, TypedDict
+
+from ._outcomes import Reject, Retry, Snooze
+from ._time import Duration, option_seconds, positive_seconds
+
+DEADLINE = 20
+_NAME = re.compile(r"[A-Za-z0-9_.-]{1,128}")
+_MAX_RETRIES = 998
+_MAX_BACKOFF = 7 * 86400
+# A node counts each further snooze as a failure.
+_MAX_SNOOZES = 1000
+_SNOOZE_STEP = 0.5
+_MAX_SNOOZE = 300
+
+
+@dataclass(frozen=True, slots=True)
+class DeadJob:
+    """A job that has failed for good, as its task's `on_dead` gets it."""
+
+    id: str
+    task: str
+    key: str | bytes | None
+    arguments: Any
+    """A dict by parameter name, decoded by the task's annotations. Arguments that do not fit them stay as they were stored."""
+    error: str
+    stack: str | None
+    attempts: int
+
+
+class TaskOptions(TypedDict, total=False):
+    """What `app.task` takes."""
+
+    name: str
+    queue: str
+    retries: int
+    backoff: Duration
+    max_backoff: Duration
+    jitter: bool
+    timeout: Duration | None
+    cron: str | None
+    timezone: str | None
+    on_dead: Callable[[DeadJob], object] | None
+
+
+def checked_name(option: str, name: object) -> str:
+    if not isinstance(name, str) or not _NAME.fullmatch(name):
+        raise ValueError(f"{option} must have 1 to 128 ASCII letters, digits, '_', '.' or '-', not {name!r}")
+    return name
+
+
+class Rules:
+    """The validated options of a task. Durations are in seconds."""
+
+    def __init__(self, name: str, queue: str, options: TaskOptions) -> None:
+        if unknown := options.keys() - TaskOptions.__optional_keys__:
+            raise TypeError(f"a task has no option {min(unknown)!r}; its options are {', '.join(TaskOptions.__annotations__)}")
+        self.name, self.queue = checked_name("name", options.get("name", name)), checked_name("queue", options.get("queue", queue))
+        self.retries, self.jitter = options.get("retries", 3), options.get("jitter", True)
+        self.backoff = option_seconds("backoff", options.get("backoff", 1))
+        self.max_backoff = option_seconds("max_backoff", options.get("max_backoff", 600))
+        self.timeout = None if (timeout := options.get("timeout")) is None else positive_seconds("timeout", timeout)
+        self.cron, self.timezone, self.on_dead = options.get("cron"), options.get("timezone"), options.get("on_dead")
+        if type(self.retries) is not int or not 0 <= self.retries <= _MAX_RETRIES:
+            raise ValueError(f"retries must be an integer from 0 to {_MAX_RETRIES}, not {self.retries!r}")
+        if self.max_backoff > _MAX_BACKOFF:
+            raise ValueError("max_backoff must be at most 7 days")
+        if not isinstance(self.jitter, bool):
+            raise TypeError(f"jitter must be True or False, not {self.jitter!r}")
+        if self.cron is not None and not (isinstance(self.cron, str) and self.cron.strip()):
+            raise ValueError(f"cron must be an expression such as '0 3 * * *', not {self.cron!r}")
+        if self.timezone is not None and (self.cron is None or not isinstance(self.timezone, str)):
+            raise ValueError("timezone must be a name such as 'Europe/Berlin', and needs cron")
+        if self.on_dead is not None and not callable(self.on_dead):
+            raise TypeError(f"on_dead must be a function, not {self.on_dead!r}")
+
+    def is_last(self, failures: int) -> bool:
+        return failures >= self.retries
+
+    def on_failure(self, retry: Retry, failures: int, random: float) -> Retry | Reject:
+        """`failures` counts the earlier ones, and `random` is between 0 and 1."""
+        verdict: Retry | Reject
+        if self.is_last(failures):
+            verdict = Reject(retry.reason or "")
+        elif retry.delay is None:
+            delay = min(self.backoff * 2.0**failures, self.max_backoff)
+            verdict = Retry(delay * (1 + random) / 2 if self.jitter else delay, reason=retry.reason)
+        else:
+            return retry
+        verdict._stack = retry._stack
+        return verdict
+
+
+def on_unknown(task: str, attempt: int, failures: int) -> Snooze | Retry:
+    """Old workers meet new tasks in every deploy."""
+    if attempt - 1 - failures >= _MAX_SNOOZES:
+        return Retry(reason=f"no worker knows the task {task!r}")
+    return Snooze(min(attempt * _SNOOZE_STEP, _MAX_SNOOZE))
+
+
+def raised_deliveries(retries: Iterable[int], max_deliveries: int) -> int | None:
+    """The `max_deliveries` that a queue needs, unless it has enough. One is for the first attempt, and one is spare for a worker that dies."""
+    needed = max(retries, default=0) + 2
+    return needed if max_deliveries < needed else None

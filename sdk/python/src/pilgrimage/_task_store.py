@@ -1,0 +1,57 @@
+"""Where the jobs of tasks are stored: in a cluster, or in the memory of a test."""
+
+from collections.abc import Iterable
+from typing import NamedTuple, Protocol
+
+from ._job_info import Job
+from ._job_submits import submit, submit_many
+from ._jobs import AsyncJobCalls
+from ._records import Draft
+from ._time import Duration
+from ._transport import Transport, path
+
+
+class Target(NamedTuple):
+    """Where and how jobs are submitted."""
+
+    queue: str
+    topic: str
+    idempotency_key: str | None
+    deadline: float
+
+
+class StoredJobs(Protocol):
+    async def get(self, id: str, *, wait: Duration, input: bool) -> Job: ...
+
+    async def cancel(self, id: str) -> Job: ...
+
+    async def events_url(self, id: str, *, expires_in: Duration, base_url: str | None) -> str: ...
+
+
+class Store(Protocol):
+    async def submit(self, to: Target, draft: Draft) -> str: ...
+
+    async def submit_many(self, to: Target, drafts: Iterable[Draft], ids: list[str]) -> None:
+        """Adds the `ids` as it goes."""
+
+    def jobs(self, queue: str) -> StoredJobs: ...
+
+    def blocking(self) -> "Store":
+        """The same store for callers without an event loop."""
+
+
+class ClusterStore:
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+
+    async def submit(self, to: Target, draft: Draft) -> str:
+        return await submit(self._transport, path("queues", to.queue), to.topic, draft, False, to.idempotency_key, to.deadline)
+
+    async def submit_many(self, to: Target, drafts: Iterable[Draft], ids: list[str]) -> None:
+        await submit_many(self._transport, path("queues", to.queue), to.topic, drafts, False, to.idempotency_key, to.deadline, ids)
+
+    def jobs(self, queue: str) -> StoredJobs:
+        return AsyncJobCalls(self._transport, queue)
+
+    def blocking(self) -> Store:
+        return ClusterStore(self._transport.blocking())

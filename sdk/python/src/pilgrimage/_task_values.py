@@ -1,0 +1,214 @@
+"""A task's arguments and result as JSON, by its annotations. Only this module imports msgspec, and only a task's declaration imports it."""
+
+import inspect
+import sys
+import typing
+from collections.abc import Callable, Mapping
+from dataclasses import fields, is_dataclass
+from datetime import datetime
+from functools import cached_property
+from inspect import Parameter
+from pathlib import PurePath
+from types import SimpleNamespace, UnionType
+from typing import Any, NamedTuple
+
+import msgspec
+
+from ._records import TOMBSTONE
+
+_SCALARS = (str, int, float, bool, type(None))
+
+
+def _to_builtin(value: Any) -> object:
+    if hasattr(type(value), "model_dump"):
+        return value.model_dump(mode="json", by_alias=True, round_trip=True)
+    # A subclass of `str`, such as Django's `SafeString`.
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, PurePath):
+        return str(value)
+    raise TypeError(f"JSON cannot hold a value of type {type(value).__name__}; pass plain data, such as an id or a str")
+
+
+def _from_builtin(kind: Any, value: Any) -> object:
+    if hasattr(kind, "model_validate_json"):
+        return kind.model_validate_json(msgspec.json.encode(value))
+    # For any other class, msgspec reports that the value is no instance of it.
+    return kind(value) if isinstance(kind, type) and issubclass(kind, PurePath) else value
+
+
+def _to_builtins(value: object) -> Any:
+    return msgspec.to_builtins(value, str_keys=True, enc_hook=_to_builtin)
+
+
+def _convert(value: object, hint: Any) -> Any:
+    try:
+        return msgspec.convert(value, hint, str_keys=True, dec_hook=_from_builtin)
+    except TypeError:
+        if typing.get_origin(hint) not in (typing.Union, UnionType):
+            raise
+    # msgspec refuses a union whose members look alike in JSON, such as two dataclasses. The first that fits wins.
+    problems = []
+    for member in typing.get_args(hint):
+        try:
+            return _convert(value, member)
+        except msgspec.ValidationError as error:
+            problems.append(str(error))
+    raise msgspec.ValidationError("; ".join(problems))
+
+
+def _change(sent: Any, arrived: Any, is_exact: bool) -> str | None:
+    """How a value has changed on its way, unless its annotation has asked for that. `is_exact` allows no subclass, and no tuple for a list."""
+    kind: type = list if is_exact and type(arrived) is tuple else type(arrived)
+    parts: Any = ()
+    if is_exact and type(sent) is not kind:
+        is_kept = False
+    elif not is_exact and sent == arrived:
+        return None
+    elif kind in _SCALARS:
+        is_kept = isinstance(sent, kind) or (kind is float and isinstance(sent, int))
+    elif kind is dict:
+        is_kept = isinstance(sent, Mapping) and len(sent) == len(arrived)
+        if is_kept:
+            parts = [*zip(sent, arrived, strict=True), *zip(sent.values(), arrived.values(), strict=True)]
+    elif kind in (list, tuple):
+        is_kept = isinstance(sent, list | tuple)
+        parts = zip(sent, arrived, strict=False) if is_kept else ()
+    elif _field_names(sent):
+        is_kept = isinstance(sent, kind)
+        parts = [(getattr(sent, name), getattr(arrived, name)) for name in _field_names(arrived)] if is_kept else ()
+    elif type(sent) is kind and kind is not datetime:
+        # Such as a secret that was masked. A time in a repeated hour equals none of another zone, so times are exempt.
+        return f"a value of type {kind.__name__} would arrive changed"
+    else:
+        is_kept = True
+    if not is_kept:
+        return f"a value of type {type(sent).__name__} would arrive as {kind.__name__}"
+    return next(filter(None, (_change(before, after, is_exact) for before, after in parts)), None)
+
+
+def _field_names(value: Any) -> list[str]:
+    if is_dataclass(value):
+        return [field.name for field in fields(value)]
+    return list(getattr(type(value), "model_fields", None) or getattr(value, "__struct_fields__", ()))
+
+
+class _Hint(NamedTuple):
+    type: Any
+    advice: str
+
+
+class Values:
+    """Converts for one function. Annotations are resolved at their first use, when the function's module is complete."""
+
+    def __init__(self, task: str, function: Callable[..., object]) -> None:
+        self._task, self._function = task, function
+        if sys.version_info >= (3, 14):
+            from annotationlib import Format
+
+            self.signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
+        else:
+            self.signature = inspect.signature(function)
+        parameters = self.signature.parameters.values()
+        self._rest = next((parameter.name for parameter in parameters if parameter.kind is Parameter.VAR_KEYWORD), None)
+        self._star = next((parameter.name for parameter in parameters if parameter.kind is Parameter.VAR_POSITIONAL), None)
+        self._named = {parameter.name for parameter in parameters} - {self._rest}
+        self.required = [parameter.name for parameter in parameters if parameter.default is Parameter.empty and parameter.name not in (self._rest, self._star)]
+
+    def _resolve(self, annotation: object) -> _Hint:
+        if annotation is Parameter.empty:
+            return _Hint(Any, "annotate the parameter with the value's type")
+        scope = getattr(inspect.unwrap(self._function), "__globals__", {})
+        try:
+            hint = typing.get_type_hints(SimpleNamespace(__annotations__={"it": annotation}), scope, include_extras=True)["it"]
+        except (NameError, AttributeError, TypeError, SyntaxError) as error:
+            return _Hint(Any, f"its annotation cannot be evaluated ({error}), so import or define that type in the module, outside TYPE_CHECKING")
+        return _Hint(Any if hint is object else hint, "pass what the annotation names, or annotate the parameter with the value's type")
+
+    @cached_property
+    def _hints(self) -> dict[str, _Hint]:
+        hints = {name: self._resolve(parameter.annotation) for name, parameter in self.signature.parameters.items()}
+        if self._star is not None and (item := hints[self._star].type) is not Any:
+            hints[self._star] = hints[self._star]._replace(type=list[item])  # type: ignore[valid-type]
+        return hints
+
+    @cached_property
+    def _result_type(self) -> Any:
+        return self._resolve(self.signature.return_annotation).type
+
+    def _hint(self, name: str) -> _Hint:
+        if name in self._named:
+            return self._hints[name]
+        if self._rest is None:
+            raise TypeError("the task has no such parameter")
+        hint = self._hints[self._rest]
+        if typing.get_origin(hint.type) is typing.Unpack:
+            return hint._replace(type=typing.get_type_hints(typing.get_args(hint.type)[0]).get(name, Any))
+        return hint
+
+    def misfit(self, name: str, problem: object) -> str:
+        return f"argument {name!r} of task {self._task!r}: {problem}"
+
+    def encode(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> dict[str, Any]:
+        """The value of a job. It is decoded on trial, so that the caller gets the `TypeError` that would make the job dead."""
+        try:
+            given = self.signature.bind(*args, **kwargs).arguments
+        except TypeError as error:
+            raise TypeError(f"task {self._task!r}: {error}") from None
+        if self._star in given:
+            given[self._star] = list(given[self._star])
+        if self._rest in given:
+            if shadowed := self._named & (rest := given.pop(self._rest)).keys():
+                raise TypeError(self.misfit(min(shadowed), "a keyword cannot have the name of a positional parameter"))
+            given |= rest
+        return {name: self._encode_one(name, value) for name, value in given.items()}
+
+    def _encode_one(self, name: str, value: object) -> Any:
+        hint = self._hint(name)
+        if type(value) in _SCALARS and hint.type in (type(value), Any):
+            return value
+        try:
+            plain = _to_builtins(value)
+            change = _change(value, _convert(plain, hint.type), hint.type is Any)
+        except Exception as error:
+            raise TypeError(self.misfit(name, error)) from None
+        if change is not None:
+            raise TypeError(self.misfit(name, f"{change}; {hint.advice}"))
+        return plain
+
+    def decode(self, value: object) -> dict[str, Any]:
+        """The arguments in a job's value, by name. Raises `TypeError` if they do not fit."""
+        given = {} if value is None or value is TOMBSTONE else value
+        if not isinstance(given, dict):
+            raise TypeError(f"the arguments of task {self._task!r} must be a JSON object, not a value of type {type(given).__name__}")
+        arguments = {}
+        for name, plain in given.items():
+            try:
+                arguments[name] = _convert(plain, list if name == self._star and self._hints[name].type is Any else self._hint(name).type)
+            except Exception as error:
+                raise TypeError(self.misfit(name, error)) from None
+        if missing := [name for name in self.required if name not in arguments]:
+            raise TypeError(self.misfit(missing[0], "it is missing"))
+        return arguments
+
+    def bind(self, arguments: dict[str, Any]) -> inspect.BoundArguments:
+        named = {name: value for name, value in arguments.items() if name in self._named}
+        if self._rest is not None:
+            named[self._rest] = {name: value for name, value in arguments.items() if name not in self._named}
+        bound = inspect.BoundArguments(self.signature, named)
+        # A gap would turn the positional arguments after it into keywords.
+        bound.apply_defaults()
+        return bound
+
+    def encode_result(self, result: object) -> object:
+        """One that cannot be converted is left to the worker, which stores why the job has no result."""
+        try:
+            return _to_builtins(result)
+        except Exception:
+            return result
+
+    def decode_result(self, value: object) -> Any:
+        try:
+            return _convert(value, self._result_type)
+        except Exception as error:
+            raise TypeError(f"the result of task {self._task!r} does not fit its annotation: {error}") from None

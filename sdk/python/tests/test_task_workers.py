@@ -1,0 +1,249 @@
+"""What tasks do only with a node: deploys, schedules, dead workers, other submitters and outages."""
+
+import logging
+import socket
+import subprocess
+import sys
+import threading
+from contextlib import contextmanager, nullcontext
+from uuid import UUID
+
+import pytest
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+from pilgrimage import (
+    AsyncClient,
+    AsyncTasks,
+    Client,
+    InvalidError,
+    PilgrimageError,
+    TaskFailedError,
+    Tasks,
+    UnavailableError,
+)
+from pilgrimage._retries import Attempts, Cluster
+from support import TIMEOUT, first_of_each, proxy, running, serving, values, wait_until
+from test_tasks import done
+
+ID = UUID(int=7)
+YEARLY = "0 3 1 1 *"
+
+
+def working(app, **options):
+    return running(lambda _, stop: app.work(stop=stop, **options), None)
+
+
+@pytest.fixture
+def app(client, name):
+    return Tasks(client, name)
+
+
+def test_plain_http_submits_a_task_and_a_job_that_does_not_fit_is_dead_at_once(app, client, http, name):
+    dead = {}
+
+    @app.task(on_dead=lambda job: dead.update({job.id: job.arguments}))
+    def shorten(order: UUID = ID, *, digits: int = 2) -> str:
+        return order.hex[-digits:]
+
+    def submit(value, headers=(("task", "shorten"),)):
+        return http.post(f"/v1/queues/{name}/jobs", json={"jobs": [{"value": value, "headers": headers}]}).json()["ids"][0]
+
+    good = [submit({"order": str(UUID(int=255)), "digits": 3}), submit(None)]
+    bad = {"argument 'order' of task 'shorten': Invalid UUID": {"order": "17"}, "argument 'colour'": {"colour": 1}, "must be a JSON object": [1]}
+    ids = [*map(submit, bad.values()), submit({}, ())]
+    with working(app):
+        assert [shorten.handle(id).result(TIMEOUT) for id in good] == ["0ff", "07"]
+        for id, reason in zip(ids, [*bad, "no header 'task'"], strict=True):
+            job = client.jobs(name).get(id, wait=TIMEOUT)
+            assert (job.state, job.attempt) == ("dead", 1) and reason in job.last_error
+        wait_until(lambda: len(dead) == len(bad))
+    assert dead == dict(zip(ids, bad.values(), strict=False))
+    assert {job.id for job in client.jobs(name).list(task="shorten")} == {*good, *ids[:-1]}
+
+
+def test_in_a_deploy_no_job_dies_as_unknown_and_no_schedule_is_lost(client, name, caplog):
+    old, new = Tasks(client, name), Tasks(client, name)
+    old.task(lambda: "old", name="sweep", cron=YEARLY, retries=0)
+    sweep = new.task(lambda: "new", name="sweep", cron=YEARLY, retries=0)
+    report = new.task(lambda: "reported", name="report", cron=YEARLY, timezone="Europe/Berlin", retries=0)
+    client.queue(name).configure(max_deliveries=2)
+
+    def schedules():
+        return sorted((it["name"].removeprefix(f"{name}.cron."), it["timezone"]) for it in client.schedules.list() if it["name"].startswith(name))
+
+    with working(new):
+        wait_until(lambda: len(schedules()) == 2)
+    position, handle = client.schedules.run(f"{name}.cron.report"), report.submit()
+    tick = report.handle(f"{name}:{position.partition}:{position.offset}:{position.timestamp}")
+    with working(old):
+        assert sweep.submit().result(TIMEOUT) == "old"
+        wait_until(lambda: all((it.get().attempt or 0) > 2 for it in (handle, tick)))
+        with working(new):
+            assert [handle.result(TIMEOUT), tick.result(TIMEOUT)] == ["reported"] * 2
+    assert schedules() == [("report", "Europe/Berlin"), ("sweep", "UTC")]
+    assert "does not know the task 'report'" in caplog.text
+
+
+def test_the_tick_of_a_removed_task_is_dropped(app, client, name):
+    jobs = client.jobs(name)
+    id = jobs.submit({}, headers={"task": "removed", "schedule-name": f"{name}.cron.removed"})
+    with working(app):
+        assert jobs.get(id, wait=TIMEOUT).state == "done"
+
+
+KILLED = """
+import os, sys
+from pilgrimage import Client, Tasks
+
+app = Tasks(Client(sys.argv[1]), sys.argv[2])
+
+@app.task(retries=0, on_dead=lambda job: None)
+def convert(page: int):
+    os.kill(os.getpid(), 9)
+
+app.work(lock="1s")
+"""
+
+
+def test_on_dead_runs_after_the_last_worker_was_killed(app, node, client, name):
+    dead = []
+    handle = app.task(lambda page: None, name="convert", retries=0, on_dead=dead.append).submit(3)
+    client.queue(name).configure(max_deliveries=2, backoff=0)
+    while not handle.get().ended:
+        with subprocess.Popen([sys.executable, "-c", KILLED, node.url, name]) as worker:
+            try:
+                # With a short lock, a busy machine can also use up a delivery.
+                wait_until(lambda: worker.poll() is not None or (handle.get().attempt or 0) >= 2)
+                if (handle.get().attempt or 0) >= 2:
+                    worker.kill()
+                    assert handle.get(TIMEOUT).state == "dead"
+            finally:
+                worker.kill()
+    with working(app):
+        wait_until(lambda: dead)
+    job = dead[0]
+    assert (job.id, job.arguments, job.attempts, job.error) == (handle.id, {"page": 3}, 2, handle.get().last_error)
+
+
+def test_each_task_has_its_own_timeout_and_backoff(app, client, name, slow_stops):
+    @app.task(timeout="50ms", retries=1, backoff=0)
+    def hangs():
+        wait_until(lambda: app.current_job().stopping)
+
+    @app.task(retries=10, backoff="1h", max_backoff="2h")
+    def fails():
+        raise OSError
+
+    with working(app, concurrency=2):
+        waiting = fails.submit()
+        with pytest.raises(TaskFailedError, match="exceeded its timeout of 0.05 s") as failure:
+            hangs.submit().result(TIMEOUT)
+        job = wait_until(lambda: (job := waiting.get()).due and job)
+    assert failure.value.job.attempt == 2 and "in hangs" in failure.value.stack
+    assert job.due - job.submitted_at >= 1_800_000 and client.queue(name).describe()["max_deliveries"] == 12
+
+
+def test_a_worker_works_only_the_chosen_queues_inside_the_apps_hook(client, name):
+    seen = []
+    app = Tasks(client, name, around=lambda job: nullcontext(seen.append(job.task)))
+    here, there = app.task(lambda: 1, name="here"), app.task(lambda: 2, name="there", queue=f"{name}-other")
+    left = there.submit()
+    with working(app, queues=[name]):
+        assert here.submit().result(TIMEOUT) == 1
+    assert (left.get().attempt, seen) == (None, ["here"])
+
+
+def test_a_worker_that_cannot_keep_the_declarations_does_not_start(client, name):
+    def start(client, **options):
+        app = Tasks(client, name)
+        app.task(lambda: None, name="sweep", **options)
+        app.work()
+
+    client.queue(name).configure(dead_letter="")
+    with pytest.raises(InvalidError, match="sweep"):
+        start(client, cron="at night")
+    with pytest.raises(ValueError, match="'sweep' has on_dead, so .* needs a dead_letter topic"):
+        start(client, on_dead=lambda job: None)
+    with serving(lambda *_: (404, {}, b"")) as url, Client(url) as old, pytest.raises(PilgrimageError, match="version 0.9.0"):
+        start(old)
+
+    def refuses_changes(method, path, *_):
+        return (200, {}, b'{"renew_ms": 20000, "max_deliveries": 5}') if method == "GET" or "schedules" in path else (403, {}, b"")
+
+    with serving(refuses_changes) as url, Client(url) as weak, pytest.raises(PilgrimageError, match="'sweep' has 9 retries.* max_deliveries of at least 11"):
+        start(weak, retries=9)
+
+
+def test_a_task_runs_in_a_span_and_its_failure_is_logged_with_its_name(app, monkeypatch, caplog):
+    spans, provider = InMemorySpanExporter(), TracerProvider()
+    provider.add_span_processor(SimpleSpanProcessor(spans))
+    monkeypatch.setattr("pilgrimage._task_span._tracer", provider.get_tracer("test"))
+    divide = app.task(lambda by: 1 / by, name="divide", retries=0)
+    with provider.get_tracer("test").start_as_current_span("request") as request:
+        handles = divide.submit_many([(1,), (0,)])
+    with working(app):
+        assert [handle.get(TIMEOUT).state for handle in handles] == ["done", "dead"]
+    found = sorted((span.parent.span_id, span.status.is_ok) for span in spans.get_finished_spans() if span.name == "divide")
+    assert found == [(request.get_span_context().span_id, is_ok) for is_ok in (False, True)]
+    assert any("divide" in record.getMessage() for record in caplog.records if record.levelno == logging.ERROR)
+
+
+def test_a_bulk_submission_is_stored_once_and_says_how_far_it_came(node, client, name, monkeypatch):
+    monkeypatch.setattr("pilgrimage._job_submits._REQUEST_JOBS", 3)
+    monkeypatch.setattr("pilgrimage._job_submits._REQUEST_BYTES", 1000)
+    client.topics.create(name, partitions=1)
+    with proxy(node.url, first_of_each("/jobs")) as url, Client(url) as lossy:
+        task = Tasks(lossy, name, deadline=TIMEOUT).task(lambda text: None, name="index")
+        texts = ["a", "b", "c", "d" * 600, "e" * 600, "f", "g", "h"]
+        with pytest.raises(TypeError, match="7 jobs were stored") as failure:
+            task.submit_many((text,) for text in [*texts, ID])
+    assert values(client, name) == [{"text": text} for text in texts[:7]]
+    assert [client.jobs(name).get(handle.id, input=True).input["text"] for handle in failure.value.handles] == texts[:7]
+
+
+@pytest.mark.parametrize("share", [True, False])
+def test_plain_jobs_are_submitted_in_bulk_too(node, name, share):
+    with Client(node.url, share=share) as client:
+        jobs = client.jobs(name)
+        ids = jobs.submit_many(range(10_001), headers=iter([("task", "count")]))
+        assert [(job.input, job.task) for job in (jobs.get(ids[index], input=True) for index in (0, -1))] == [(0, "count"), (10_000, "count")]
+        with pytest.raises(TypeError, match="not one str"):
+            jobs.submit_many("abc")
+
+
+@contextmanager
+def dead_port(hangs):
+    """It refuses connections, or else takes them and never responds."""
+    with socket.socket() as port:
+        port.bind(("127.0.0.1", 0))
+        if hangs:
+            port.listen()
+        yield f"http://127.0.0.1:{port.getsockname()[1]}"
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+@pytest.mark.parametrize(("kind", "client_kind"), [(Tasks, Client), (AsyncTasks, AsyncClient)])
+def test_the_deadline_ends_a_submission(kind, client_kind, hangs):
+    errors = []
+
+    def submit():
+        for call in (task.submit, lambda: task.submit_many([()]), patient.options(deadline="50ms").submit):
+            with pytest.raises(UnavailableError) as failure:
+                done(call())
+            errors.append(failure.value)
+
+    with dead_port(hangs) as url:
+        client = client_kind(url, timeout="1d", retry_for="1d")
+        task, patient = (kind(client, deadline=deadline).task(lambda: None, name="a") for deadline in ("200ms", "1d"))
+        threading.Thread(target=submit, daemon=True).start()
+        wait_until(lambda: len(errors) == 3)
+        done(client.close())
+    assert hangs or {error.outcome for error in errors} == {"refused"}
+
+
+def test_a_node_that_hangs_leaves_time_for_the_others():
+    attempts = Attempts(Cluster(["a", "b"], timeout=30, retry_for=60), writes=True, idempotent=True, timeout=None, retry_for=None, endless=False)
+    first = attempts.limit(deadline=20, now=0)
+    attempts.failed(UnavailableError("", "timeout", retryable=True), first, 0, 0)
+    assert (first, attempts.limit(deadline=20, now=11), attempts.limit(deadline=None, now=11)) == (10, 9, 30)
