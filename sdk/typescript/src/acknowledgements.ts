@@ -42,7 +42,10 @@ export interface Held {
   timeout: string | undefined;
   /** While this is set, each renewal starts `timeout` again. */
   movesDeadline?: boolean;
+  attempt: number;
   isLastAttempt: boolean;
+  /** Set if it may have killed its last worker. */
+  isSuspect: boolean;
   /** The earlier deliveries that count. */
   failures: number;
   /** Why the node has reported the lock as lost. */

@@ -4,6 +4,7 @@ import type { Held } from "./acknowledgements.js";
 import { jobId } from "./job_info.js";
 import { JobOutput } from "./job_output.js";
 import type { JobFacts, JobPolicy } from "./job_policy.js";
+import { stringifyOutput } from "./json.js";
 import { withSignal } from "./signals.js";
 import { after } from "./time.js";
 import type { Transport } from "./transport.js";
@@ -28,59 +29,53 @@ export interface RunningJob<T = unknown> extends AcquiredMessage<T> {
   progress(value: unknown): Promise<void>;
 }
 
-/** How long a handler that was told to stop may clean up. Nothing can end it, so the worker then goes on without it. */
+/** How long a handler that was told to stop may clean up. The worker then goes on without it, or kills its process. */
 export const STOP_TIMEOUT = 2000;
 
 export type Ending = { value: unknown } | { error: unknown };
 
-export class Attempt<T = unknown> {
+/** The code that runs for a delivery, and how it is told to stop. A child process has this part of an attempt. */
+export abstract class Execution<T = unknown> {
   readonly job: RunningJob<T>;
   readonly id: string;
   readonly facts: JobFacts;
-  readonly timeout: number;
-  readonly startedAt = performance.now();
   isInterrupted = false;
+  /** Set if the handler has ignored an interruption. It resolves when the handler has ended after all. */
+  abandoned: Promise<unknown> | undefined;
   /** Each ends the wait for code that is running: the handler, or the hook around it. */
   readonly #running = new Set<() => void>();
   #cancelStop: (() => void) | undefined;
-  #output: JobOutput | undefined;
-  #aborted: { reason: unknown } | undefined;
 
   constructor(
-    private readonly transport: Transport,
-    private readonly queuePath: string,
     message: wire.Message,
-    readonly held: Held,
-    policy: JobPolicy,
-    private readonly stopping: AbortSignal,
-    private readonly onProgressFailure: (error: unknown) => Promise<void>,
+    failures: number,
+    isLastAttempt: (facts: JobFacts) => boolean,
+    readonly controller: AbortController,
   ) {
     this.id = jobId(message.topic, message);
     const acquired = acquiredMessage<T>(message);
     const { task } = acquired.headers;
-    this.facts = { task: typeof task === "string" ? task : undefined, failures: held.failures };
-    this.timeout = policy.timeout(this.facts);
-    const own = { id: this.id, isLastAttempt: held.isLastAttempt || policy.isLastAttempt(this.facts), progress: (value: unknown) => this.#progress(value) };
-    this.job = withSignal(Object.assign(acquired, own, this.facts), held.controller);
+    this.facts = { task: typeof task === "string" ? task : undefined, failures };
+    const own = { id: this.id, isLastAttempt: isLastAttempt(this.facts), progress: (value: unknown) => this.progress(stringifyOutput(value)) };
+    this.job = withSignal(Object.assign(acquired, own, this.facts), controller);
   }
 
-  /** Created on first use, because most jobs need no request of their own. */
-  get output(): JobOutput {
-    if (!this.#output) {
-      this.#output = new JobOutput(this.transport, `${this.queuePath}/jobs/${this.id}`, this.held, this.stopping, this.onProgressFailure);
-      if (this.#aborted) this.#output.abort(this.#aborted.reason);
-    }
-    return this.#output;
+  /** Reports a value, which is JSON text. */
+  abstract progress(text: string): Promise<void>;
+
+  /** Makes the calls of `progress` reject. */
+  abstract abort(reason: unknown): void;
+
+  /** Adds `task` and `jobId` to an error of a task's job. Unlike a wrapper, they leave its class and message as they are. */
+  labelled(error: unknown): unknown {
+    const { task } = this.facts;
+    if (task === undefined || !(error instanceof Error)) return error;
+    for (const [name, value] of Object.entries({ task, jobId: this.id })) if (!(name in error)) Reflect.set(error, name, value);
+    return error;
   }
 
-  get hasOutput(): boolean {
-    return this.#output !== undefined;
-  }
-
-  #progress(value: unknown): Promise<void> {
-    // Closing takes effect at once, so that progress after the handler's end is refused.
-    if (this.#running.size === 0 && !this.#output) this.output.close().catch(() => {});
-    return this.output.progress(value);
+  protected get isRunning(): boolean {
+    return this.#running.size > 0;
   }
 
   /** Resolves with nothing if the code has ignored an interruption. */
@@ -100,20 +95,66 @@ export class Attempt<T = unknown> {
     });
   }
 
+  /** Tells the handler to stop, unless it has ended: a job also loses its lock when its own result is stored. */
+  interrupt(error: unknown, reason: StopReason | undefined): void {
+    if (!this.isRunning || this.isInterrupted) return;
+    this.isInterrupted = true;
+    // The handler may have frozen its job, for which an assignment would throw.
+    Reflect.set(this.job, "stopReason", reason);
+    this.#cancelStop = after(STOP_TIMEOUT, () => this.#running.forEach((end) => end()));
+    this.abort(error);
+    this.controller.abort(error);
+  }
+}
+
+export class Attempt<T = unknown> extends Execution<T> {
+  readonly timeout: number;
+  readonly startedAt = performance.now();
+  /** Passes an interruption on to the process that runs the handler. */
+  onInterrupt: ((error: unknown, reason: StopReason | undefined) => void) | undefined;
+  #output: JobOutput | undefined;
+  #aborted: { reason: unknown } | undefined;
+
+  constructor(
+    private readonly transport: Transport,
+    private readonly queuePath: string,
+    readonly message: wire.Message,
+    readonly held: Held,
+    policy: JobPolicy,
+    private readonly stopping: AbortSignal,
+    private readonly onProgressFailure: (error: unknown) => Promise<void>,
+  ) {
+    super(message, held.failures, (facts) => held.isLastAttempt || policy.isLastAttempt(facts), held.controller);
+    this.timeout = policy.timeout(this.facts);
+  }
+
+  /** Created on first use, because most jobs need no request of their own. */
+  get output(): JobOutput {
+    if (!this.#output) {
+      this.#output = new JobOutput(this.transport, `${this.queuePath}/jobs/${this.id}`, this.held, this.stopping, this.onProgressFailure);
+      if (this.#aborted) this.#output.abort(this.#aborted.reason);
+    }
+    return this.#output;
+  }
+
+  get hasOutput(): boolean {
+    return this.#output !== undefined;
+  }
+
+  progress(text: string): Promise<void> {
+    // Closing takes effect at once, so that progress after the handler's end is refused.
+    if (!this.isRunning && !this.#output) this.output.close().catch(() => {});
+    return this.output.progress(text);
+  }
+
   /** Ends the requests of its output, also future ones. */
   abort(reason: unknown): void {
     this.#aborted ??= { reason };
     this.#output?.abort(reason);
   }
 
-  /** Tells the handler to stop, unless it has ended: a job also loses its lock when its own result is stored. */
-  interrupt(error: unknown, reason: StopReason | undefined): void {
-    if (this.#running.size === 0 || this.isInterrupted) return;
-    this.isInterrupted = true;
-    // The handler may have frozen its job, for which an assignment would throw.
-    Reflect.set(this.job, "stopReason", reason);
-    this.#cancelStop = after(STOP_TIMEOUT, () => this.#running.forEach((end) => end()));
-    this.abort(error);
-    this.held.controller.abort(error);
+  override interrupt(error: unknown, reason: StopReason | undefined): void {
+    if (this.isRunning && !this.isInterrupted) this.onInterrupt?.(error, reason);
+    super.interrupt(error, reason);
   }
 }

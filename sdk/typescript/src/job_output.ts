@@ -4,7 +4,6 @@ import type { Held } from "./acknowledgements.js";
 import { byteLength, randomId } from "./bytes.js";
 import { PilgrimageError } from "./errors.js";
 import type { Gate } from "./gate.js";
-import { stringifyOutput } from "./json.js";
 import { Condition, sleep } from "./time.js";
 import type { Call, Transport } from "./transport.js";
 
@@ -19,6 +18,8 @@ const YIELD_INTERVAL = 20;
 /** How long a result that a busy node has refused keeps its turn, because the next one would be refused too. */
 const OVERLOAD_PAUSE = 500;
 const OFFLINE_BACKOFF = 1000;
+
+export const lateProgress = (): Error => new Error("the job's handler has ended, so the job takes no more progress");
 
 interface Batch {
   values: string[];
@@ -50,9 +51,9 @@ export class JobOutput {
     private readonly onFailure: (error: unknown) => Promise<void>,
   ) {}
 
-  /** Buffers a value at once, so that calls keep their order even if they are not awaited. */
-  progress(value: unknown): Promise<void> {
-    const room = this.#add(stringifyOutput(value));
+  /** Buffers the JSON text of a value at once, so that calls keep their order even if they are not awaited. */
+  progress(text: string): Promise<void> {
+    const room = this.#add(text);
     // A cancellation must not end a process whose handler does not await its progress.
     room.catch(() => {});
     return room;
@@ -88,7 +89,7 @@ export class JobOutput {
   async #add(text: string): Promise<void> {
     const { signal } = this.#aborted;
     signal.throwIfAborted();
-    if (this.#isClosed) throw new Error("the job's handler has ended, so the job takes no more progress");
+    if (this.#isClosed) throw lateProgress();
     const bytes = byteLength(text) + 1;
     let batch = this.#batches.at(-1);
     if (!batch || batch.bytes + bytes > BATCH_BYTES || batch.values.length === BATCH_VALUES) this.#batches.push((batch = { values: [], bytes: 0 }));

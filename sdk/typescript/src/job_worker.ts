@@ -2,23 +2,22 @@ import { type Completion, type Held, Result, type Verdict } from "./acknowledgem
 import { byteLength } from "./bytes.js";
 import { AuthError, hasCode, lockLost, PilgrimageError } from "./errors.js";
 import { Gate } from "./gate.js";
-import { Attempt, type Ending, type RunningJob, STOP_TIMEOUT } from "./job_attempt.js";
+import { processIsolation } from "./isolation.js";
+import { Attempt, type RunningJob, STOP_TIMEOUT } from "./job_attempt.js";
 import { checkJobs } from "./job_check.js";
+import { type Conclusion, detailOf, Handling, type JobHook, resultError } from "./job_handling.js";
 import { type JobPolicy, plainPolicy } from "./job_policy.js";
-import { stringifyOutput } from "./json.js";
-import { described, isFailure, outcomeOf, Reject, Retry, shortened, Snooze, withReason } from "./outcomes.js";
-import { stackTrace } from "./stack_trace.js";
-import { after, type Duration, milliseconds } from "./time.js";
-import { inTraceOf } from "./trace.js";
+import type { JobProcess, JobProcesses } from "./job_processes.js";
+import { described, Reject, Retry, Snooze } from "./outcomes.js";
+import { after, type Duration, milliseconds, sleep } from "./time.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
 import { ACQUIRE_WAIT, type JobTerms, Worker, type WorkOptions } from "./worker.js";
 
-/** Calls `run` once. That runs the handler, and rejects after its error has gone to `onError`, or with the reason of the job's signal. */
-export type JobHook<T = unknown> = (job: RunningJob<T>, run: () => Promise<unknown>) => unknown;
+export type { JobHook };
 
 export interface JobWorkOptions<T = unknown> extends WorkOptions {
-  /** How long a handler may run. Then it is told to stop, and its attempt has failed. Default: no limit. */
+  /** How long a handler may run. Then it is told to stop, and its attempt has failed. The job is not retried while the handler still runs. Default: no limit. */
   timeout?: Duration | undefined;
   /** How long running handlers may continue at a shutdown. Then they are told to stop, and their jobs are snoozed. Default: 20 s. */
   grace?: Duration | undefined;
@@ -43,6 +42,10 @@ const LATE_START = ACQUIRE_WAIT + 1000;
 const SHARED_RESULT_BYTES = 32 << 10;
 /** The length of the larger results in flight. A small node refuses more, and sending them again and again delays renewals. */
 const RESULTS_LENGTH = 8 << 20;
+/** How long a job keeps its lock for a handler that has ignored its timeout, unless the timeout is longer. */
+const ABANDONED_WAIT_MIN = 60_000;
+/** Suspects are rare, and what they wait for also changes with time alone. */
+const ISOLATION_POLL_INTERVAL = 20;
 
 /** How long each worker's handlers can block this thread, one after another and each within its timeout. No renewal leaves meanwhile. */
 const busyTimes = new Map<Worker, number>();
@@ -52,11 +55,15 @@ const named = (name: string, message: string): Error => Object.assign(new Error(
 const concernsEveryJob = (error: unknown): error is PilgrimageError =>
   error instanceof AuthError || hasCode(error, "topic_not_found", "limit_reached", "conflict");
 
-/** Callers see it, and the message of a request's error has the node's address. */
-const detailOf = (error: unknown): string => (error instanceof PilgrimageError ? (error.problem?.detail ?? error.code) : described(error));
-
-/** How a handler has ended: with the field `value` or `error` of its result as JSON text, or else with a verdict. */
-type Outcome = { value: unknown; result: string | Verdict } | { error: unknown; result: Verdict };
+/** What tasks and the command add to a worker. */
+export interface JobWorkerParts {
+  /** Replaces the option `timeout`. */
+  policy?: JobPolicy | undefined;
+  /** They run the handler and its hook, and replace the option `concurrency`. */
+  processes?: JobProcesses | undefined;
+  /** Called at the end of each attempt, before the node knows of it. */
+  onEnding?: ((attempt: Attempt, result: string | Verdict) => void) | undefined;
+}
 
 const isField = (result: string | Verdict): result is string => typeof result === "string" && result !== "accept";
 
@@ -70,7 +77,12 @@ export class JobWorker<T> extends Worker {
   readonly #stopping = new AbortController();
   readonly #shutdown = named("AbortError", "the worker is shutting down");
   #policy = plainPolicy(Infinity);
-  #around: JobHook<T> | undefined;
+  readonly #isolation = processIsolation<Held>();
+  /** Each ends the wait for an abandoned handler. */
+  readonly #outlasting = new Map<Held, () => void>();
+  #isPastGrace = false;
+  #recheck: (() => void) | undefined;
+  #handling: Handling<T, Attempt<T>> | undefined;
   /** A refusal that every job would meet. It ends the worker, so that no further results are lost. */
   #fatal: PilgrimageError | undefined;
 
@@ -78,20 +90,25 @@ export class JobWorker<T> extends Worker {
     transport: Transport,
     path: string,
     private readonly handler: (job: RunningJob<T>) => unknown,
-    /** Replaces the option `timeout`. */
-    private readonly policy?: JobPolicy,
+    private readonly parts: JobWorkerParts = {},
   ) {
     super(transport, path);
   }
 
   override async run({ timeout = Infinity, grace = GRACE, around, signal, ...options }: JobWorkOptions<T>): Promise<void> {
     if (around !== undefined && typeof around !== "function") throw new TypeError("around must be a function");
-    this.#around = around;
-    this.#policy = this.policy ?? plainPolicy(milliseconds("timeout", timeout));
+    this.#handling = new Handling((attempt) => this.#runHere(attempt), around, {
+      report: (error) => this.transport.report(error),
+      afterInterruption: (attempt) => this.#verdictAfter(attempt.controller.signal.reason, attempt),
+      withoutValue: (attempt, cause) => this.#withoutValue(attempt, cause),
+    });
+    this.#policy = this.parts.policy ?? plainPolicy(milliseconds("timeout", timeout));
     if (this.#policy.longestTimeout === 0) throw new RangeError("timeout must be greater than 0; Infinity turns it off");
     const gracePeriod = milliseconds("grace", grace);
     let cancel: (() => void) | undefined;
     const endGrace = () => {
+      this.#isPastGrace = true;
+      for (const giveUp of this.#outlasting.values()) giveUp();
       for (const attempt of this.#attempts.values()) attempt.interrupt(this.#shutdown, "shutdown");
       // The results of handlers that have returned get a little longer.
       cancel = after(STOP_TIMEOUT, () => this.#attempts.forEach((attempt) => attempt.abort(this.#shutdown)));
@@ -101,12 +118,14 @@ export class JobWorker<T> extends Worker {
     if (signal?.aborted) stop();
     signal?.addEventListener("abort", stop);
     try {
-      busyTimes.set(this, this.#policy.longestTimeout * (options.concurrency ?? 1));
+      if (!this.parts.processes) busyTimes.set(this, this.#policy.longestTimeout * (options.concurrency ?? 1));
       await super.run({ ...options, signal: this.#stopping.signal });
     } finally {
       busyTimes.delete(this);
       signal?.removeEventListener("abort", stop);
       cancel?.();
+      this.#recheck?.();
+      await this.parts.processes?.close();
     }
     if (this.#fatal) throw this.#fatal;
   }
@@ -114,15 +133,18 @@ export class JobWorker<T> extends Worker {
   protected override async prepare(signal: AbortSignal | undefined): Promise<void> {
     while (!signal?.aborted) {
       try {
-        return await checkJobs(this.transport, this.path, signal, this.noteLevel);
+        await checkJobs(this.transport, this.path, signal, this.noteLevel);
+        break;
       } catch (error) {
         await this.transport.survive(error, signal);
       }
     }
+    await this.parts.processes?.start(this.#stopping.signal, () => this.schedule());
   }
 
   protected override terms(): JobTerms {
-    const timeout = [...busyTimes.values()].reduce((sum, time) => sum + time, DEADLINE_MARGIN);
+    const own = this.parts.processes ? this.#policy.longestTimeout : 0;
+    const timeout = [...busyTimes.values()].reduce((sum, time) => sum + time, own + DEADLINE_MARGIN);
     return { last_attempts: true, timeout: timeout <= DEADLINE_MAX ? `${timeout}ms` : undefined };
   }
 
@@ -131,106 +153,120 @@ export class JobWorker<T> extends Worker {
   }
 
   protected onLost(held: Held): void {
+    this.#outlasting.get(held)?.();
     const attempt = this.#attempts.get(held);
     attempt?.interrupt(held.loss === "timeout" ? this.#timeoutError(attempt) : lockLost(`the job ${attempt.id} was cancelled, or its lock was lost`), held.loss);
   }
 
   protected override onFinished(held: Held): void {
     this.#attempts.delete(held);
+    this.#isolation.onConfirmed(held);
+  }
+
+  protected override places(concurrency: number): number {
+    if (this.#isolation.mayAcquire(performance.now())) return this.parts.processes?.capacity() ?? concurrency;
+    this.#recheck ??= after(ISOLATION_POLL_INTERVAL, () => {
+      this.#recheck = undefined;
+      this.schedule();
+    });
+    return 0;
+  }
+
+  protected override gathers(isAcquiring: boolean): boolean {
+    return this.parts.processes?.isStocked(isAcquiring) ?? false;
+  }
+
+  protected override onAcquiring(change: 1 | -1): void {
+    this.#isolation.onAcquiring(change);
+  }
+
+  protected override screen(arrivals: Held[]): Map<Held, number> {
+    return this.#isolation.onArrival(arrivals, performance.now(), Math.random);
   }
 
   protected async handle(message: wire.Message, held: Held): Promise<Verdict | Result | Completion> {
+    const { signal } = this.#stopping;
+    while (!this.#isolation.mayBegin(held, performance.now())) {
+      held.movesDeadline = true;
+      await sleep(ISOLATION_POLL_INTERVAL);
+      if (held.loss || signal.aborted) return new Snooze();
+    }
     // Another handler may have blocked the event loop for so long that this job has gone to another worker, or soon would.
     const lateAfter = held.timeout ? LATE_START : Math.max(LATE_START, held.lock);
     for (let since = held.askedAt; performance.now() - since > lateAfter; ) {
       held.movesDeadline = true;
       since = await this.renewals.check(held);
-      if (held.loss || this.#stopping.signal.aborted) return new Snooze();
+      if (held.loss || signal.aborted) return new Snooze();
     }
+    const { processes } = this.parts;
+    const child = processes && (await processes.take());
+    if (processes && !child) return new Snooze();
     held.movesDeadline = false;
-    const attempt: Attempt<T> = new Attempt(this.transport, this.path, message, held, this.#policy, this.#stopping.signal, (error) => this.#onProgressFailure(attempt, error));
+    const attempt: Attempt<T> = new Attempt(this.transport, this.path, message, held, this.#policy, signal, (error) => this.#onProgressFailure(attempt, error));
     this.#attempts.set(held, attempt);
+    this.#isolation.onBegin(held, attempt.startedAt);
     const cancel = attempt.timeout === Infinity ? undefined : after(attempt.timeout, () => attempt.interrupt(this.#timeoutError(attempt), "timeout"));
-    const outcome = await inTraceOf(attempt.job, () => (this.#around ? this.#runHook(attempt, this.#around) : this.#runHandler(attempt)));
+    const { result, stack } = await (child ? this.#runIn(child, attempt) : this.#handling!.run(attempt));
     cancel?.();
-    const result = outcome.result instanceof Retry && !held.loss ? this.#policy.onFailure(attempt.facts, outcome.result) : outcome.result;
-    // The timeout does not cover the storing of the output.
+    held.stack = stack;
+    // The timeout covers neither the storing of the output nor the wait for an abandoned handler.
     held.movesDeadline = true;
-    if (attempt.hasOutput && !attempt.isInterrupted) return () => this.#afterProgress(attempt, result);
-    return isField(result) ? this.#toStore(attempt, result) : result;
+    const { abandoned } = attempt;
+    if (abandoned && result instanceof Retry && !held.loss) return async () => this.#final(attempt, await this.#outlast(attempt, abandoned, result));
+    const final = this.#final(attempt, result);
+    if (attempt.hasOutput && !attempt.isInterrupted) return () => this.#afterProgress(attempt, final);
+    return isField(final) ? this.#toStore(attempt, final) : final;
   }
 
-  async #runHandler(attempt: Attempt<T>): Promise<Outcome> {
-    const ending = await attempt.run(async () => {
-      try {
-        return attempt.isInterrupted ? undefined : await this.handler(attempt.job);
-      } finally {
-        // A handler that blocks the event loop ends before its timer can fire, although the node has ended its delivery.
-        const { timeout } = attempt.held;
-        if (timeout && performance.now() - attempt.startedAt > milliseconds("timeout", timeout)) attempt.interrupt(this.#timeoutError(attempt), "timeout");
-      }
-    });
-    return this.#conclude(attempt, ending);
-  }
-
-  async #runHook(attempt: Attempt<T>, around: JobHook<T>): Promise<Outcome> {
-    let handling: Promise<Outcome> | undefined;
-    let mayRun = true;
-    const runOnce = async () => {
-      if (!mayRun) throw new Error("around may call run only once, and only before it has ended");
-      mayRun = false;
-      const outcome = await (handling = this.#runHandler(attempt));
-      if ("error" in outcome) throw outcome.error;
-      return outcome.value;
-    };
-    const run = () => {
-      const running = runOnce();
-      // A failed job must not end a process whose hook does not await it.
-      running.catch(() => {});
-      return running;
-    };
-    const ending = await attempt.run(() => around(attempt.job, run));
-    mayRun = false;
-    const thrown = ending && "error" in ending ? ending : undefined;
-    const outcome = await handling;
-    if (!outcome) return this.#conclude(attempt, ending && (thrown ?? { error: new Error("around has ended without calling run") }));
-    if (!("error" in outcome)) return thrown || attempt.isInterrupted ? this.#conclude(attempt, ending) : outcome;
-    if (!thrown || Object.is(thrown.error, outcome.error) || attempt.isInterrupted) return outcome;
-    // A hook may choose the verdict on the handler's error, but a failure of its own must not hide that error.
-    if (!isFailure(thrown.error)) return { ...outcome, result: this.#verdictOn(thrown.error) };
-    this.transport.report(thrown.error);
-    return outcome;
-  }
-
-  /** Reports a failure in the caller's context, which is that of the job. */
-  #conclude({ id, held, isInterrupted }: Attempt, ending: Ending | undefined): Outcome {
-    if (!ending) this.transport.report(new Error(`the handler of the job ${id} ignores its signal, and may still be running`));
-    if (!ending || isInterrupted) {
-      const error: unknown = held.controller.signal.reason;
-      return { error, result: this.#verdictAfter(error, held) };
-    }
-    if ("error" in ending) {
-      if (isFailure(ending.error)) this.transport.report(ending.error);
-      held.stack = stackTrace(ending.error);
-      return { error: ending.error, result: this.#verdictOn(ending.error) };
-    }
+  async #runHere(attempt: Attempt<T>): Promise<unknown> {
     try {
-      return { value: ending.value, result: `"value":${stringifyOutput(ending.value)}` };
-    } catch (error) {
-      return { value: ending.value, result: this.#withoutValue(id, error) };
+      return await this.handler(attempt.job);
+    } finally {
+      // A handler that blocks the event loop ends before its timer can fire, although the node has ended its delivery.
+      const { timeout } = attempt.held;
+      if (timeout && performance.now() - attempt.startedAt > milliseconds("timeout", timeout)) attempt.interrupt(this.#timeoutError(attempt), "timeout");
     }
+  }
+
+  async #runIn(child: JobProcess, attempt: Attempt<T>): Promise<Conclusion> {
+    const running = child.run(attempt);
+    if (!(await attempt.run(() => running))) child.kill();
+    const ending = await running;
+    if (attempt.isInterrupted) return { result: this.#verdictAfter(attempt.controller.signal.reason, attempt) };
+    return ending instanceof Error ? { result: this.#verdictAfter(ending, attempt) } : ending;
+  }
+
+  /** Keeps the lock of a job whose handler has ignored its stop, so that no other attempt runs beside it. */
+  async #outlast({ held, timeout }: Attempt, abandoned: Promise<unknown>, retry: Retry): Promise<Verdict> {
+    const limit = timeout === Infinity ? ABANDONED_WAIT_MIN : Math.max(timeout, ABANDONED_WAIT_MIN);
+    this.lingering++;
+    const verdict = await new Promise<Verdict>((resolve) => {
+      const cancel = after(limit, () => resolve(new Reject(`${retry.reason}, and its handler was still running ${limit} ms after it had ignored its signal`)));
+      const giveUp = () => {
+        cancel();
+        resolve(retry);
+      };
+      this.#outlasting.set(held, giveUp);
+      if (this.#isPastGrace) giveUp();
+      void abandoned.then(giveUp);
+    });
+    this.#outlasting.delete(held);
+    this.lingering--;
+    return verdict;
+  }
+
+  /** Applies the policy to how an attempt has ended. */
+  #final<R extends string | Verdict>(attempt: Attempt, result: R): R | Verdict {
+    this.#isolation.onEnd(attempt.held);
+    const final = result instanceof Retry && !attempt.held.loss ? this.#policy.onFailure(attempt.facts, result) : result;
+    this.parts.onEnding?.(attempt, final);
+    return final;
   }
 
   /** Reports why a job gets no result, and returns what is stored instead. */
-  #withoutValue(id: string, cause: unknown): string | "accept" {
-    const reason = `the result cannot be stored: ${detailOf(cause)}`;
-    this.transport.report(new Error(`the job ${id} has succeeded, but ${reason}`, { cause }));
-    return this.level >= RESULT_ERROR_LEVEL ? `"error":${JSON.stringify(shortened(reason))}` : "accept";
-  }
-
-  /** A node stores a stack only with a reason. */
-  #verdictOn(thrown: unknown): Retry | Snooze | Reject {
-    return withReason(outcomeOf(thrown));
+  #withoutValue(attempt: Attempt, cause: unknown): string | "accept" {
+    const field = resultError(this.transport.report, attempt, cause);
+    return this.level >= RESULT_ERROR_LEVEL ? field : "accept";
   }
 
   #timeoutError({ timeout }: Attempt): Error {
@@ -249,7 +285,7 @@ export class JobWorker<T> extends Worker {
     try {
       await attempt.output.close();
     } catch (error) {
-      const verdict = this.#verdictAfter(error, attempt.held);
+      const verdict = this.#verdictAfter(error, attempt);
       if (isField(result) && hasCode(error, "lock_lost")) return verdict;
     }
     if (!isField(result)) return result;
@@ -264,7 +300,7 @@ export class JobWorker<T> extends Worker {
     // What has named no level may be a mock, which expects a request for each result.
     if (bytes > SHARED_RESULT_BYTES || this.level === 0) return storeAlone;
     const entry = `{"token":${JSON.stringify(held.token)},"id":"${id}",${result},"has_progress":${attempt.hasOutput}}`;
-    const onLost = () => this.#verdictAfter(lockLost(`the job ${id} has lost its lock, so its result is not stored`), held);
+    const onLost = () => this.#verdictAfter(lockLost(`the job ${id} has lost its lock, so its result is not stored`), attempt);
     return new Result(entry, bytes + entry.length - result.length, storeAlone, onLost);
   }
 
@@ -274,8 +310,8 @@ export class JobWorker<T> extends Worker {
       await attempt.output.store(result, gate);
       return undefined;
     } catch (error) {
-      if (attempt.held.loss || hasCode(error, "lock_lost")) return this.#verdictAfter(error, attempt.held);
-      const instead = this.#withoutValue(attempt.id, error);
+      if (attempt.held.loss || hasCode(error, "lock_lost")) return this.#verdictAfter(error, attempt);
+      const instead = this.#withoutValue(attempt, error);
       if (concernsEveryJob(error)) this.#end(error);
       const concernsValue = result.startsWith('"value"') && error instanceof PilgrimageError && !error.retryable && !concernsEveryJob(error);
       return concernsValue && isField(instead) ? this.#storeAlone(attempt, instead) : "accept";
@@ -288,11 +324,12 @@ export class JobWorker<T> extends Worker {
   }
 
   /** The verdict on a job whose handler was interrupted, or whose lock is lost. */
-  #verdictAfter(cause: unknown, held: Held): Retry | Snooze | Reject {
+  #verdictAfter(cause: unknown, attempt: Attempt): Retry | Snooze | Reject {
+    const { held } = attempt;
     if (cause === this.#shutdown) return new Snooze();
     if (hasCode(cause, "lock_lost")) {
       // A lock that ends early was cancelled, which is no failure.
-      if (held.loss === "timeout" || (held.loss !== "cancelled" && held.expiresAt <= performance.now())) this.transport.report(cause);
+      if (held.loss === "timeout" || (held.loss !== "cancelled" && held.expiresAt <= performance.now())) this.transport.report(attempt.labelled(cause));
       return new Retry();
     }
     if (concernsEveryJob(cause)) {
@@ -300,7 +337,7 @@ export class JobWorker<T> extends Worker {
       // The job must outlast any number of restarts of such a worker.
       return new Snooze();
     }
-    this.transport.report(cause);
+    this.transport.report(attempt.labelled(cause));
     if (!(cause instanceof PilgrimageError)) return new Retry(undefined, { reason: described(cause) });
     const reason = `the progress cannot be stored: ${detailOf(cause)}`;
     return cause.status === 413 || cause.code === "invalid_record" ? new Reject(reason) : new Retry(undefined, { reason });

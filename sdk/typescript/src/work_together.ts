@@ -3,7 +3,7 @@
 import type { Consumers } from "./consumers.js";
 import type { RunningJob } from "./job_attempt.js";
 import type { JobPolicy } from "./job_policy.js";
-import { JobWorker, type JobWorkOptions } from "./job_worker.js";
+import { type JobHook, JobWorker, type JobWorkerParts, type JobWorkOptions } from "./job_worker.js";
 import { onlyOptions, pathOf } from "./options.js";
 import { onAbort } from "./signals.js";
 import type { Transport } from "./transport.js";
@@ -26,14 +26,25 @@ export interface WorkPlan {
   beside?: ((signal: AbortSignal) => Promise<void>) | undefined;
 }
 
+/** The key of the command's option. The app may have loaded another copy of this package than the command has. */
+export const COMMAND: unique symbol = Symbol.for("pilgrimage.command");
+
+/** What the command does in a worker's process, or else in one of its children. */
+export type CommandPart =
+  | { partsFor(work: QueueWork): JobWorkerParts }
+  | { serve(workers: QueueWork[], around: JobHook | undefined, report: (error: unknown) => void): Promise<void> };
+
 /** The command adds an option under a symbol, so pass these on by spreading them. */
 export type SharedWorkOptions = Pick<JobWorkOptions, "concurrency" | "grace" | "around" | "lock" | "signal">;
 
 /** Works until `signal` aborts or the client closes. The first error stops all, and is thrown when they have ended. */
 export async function workTogether(transport: Transport, consumers: Consumers, plan: WorkPlan, options: SharedWorkOptions): Promise<void> {
   onlyOptions(options, ["concurrency", "grace", "around", "lock", "signal"]);
+  const command = (options as { [COMMAND]?: CommandPart })[COMMAND];
   const callHandler = ({ handler }: QueueWork, job: RunningJob) => handler(job);
   await consumers.run(callHandler, options.signal, async (call, outer) => {
+    const workers = plan.workers.map((each) => ({ ...each, handler: (job: RunningJob) => call(each, job) }));
+    if (command && "serve" in command) return command.serve(workers, options.around, transport.report);
     const [stop, ended] = [new AbortController(), new AbortController()];
     const { signal } = stop;
     const errors: unknown[] = [];
@@ -42,7 +53,7 @@ export async function workTogether(transport: Transport, consumers: Consumers, p
       stop.abort();
     };
     const work = async (each: QueueWork) => {
-      const worker = new JobWorker(transport, pathOf("queues", each.queue), (job) => call(each, job), each.policy);
+      const worker = new JobWorker(transport, pathOf("queues", each.queue), each.handler, { policy: each.policy, ...command?.partsFor(each) });
       await worker.run({ ...options, concurrency: each.isSerial ? 1 : options.concurrency, signal });
     };
     if (outer.aborted) return;
@@ -50,7 +61,7 @@ export async function workTogether(transport: Transport, consumers: Consumers, p
     await plan.prepare?.(signal).catch(fail);
     if (!signal.aborted) {
       const beside = plan.beside?.(ended.signal).catch(fail);
-      await Promise.all(plan.workers.map((each) => work(each).catch(fail)));
+      await Promise.all(workers.map((each) => work(each).catch(fail)));
       ended.abort();
       await beside;
     }

@@ -65,6 +65,8 @@ export abstract class Worker {
   readonly #ready = new Set<Held>();
   #held = 0;
   #running = 0;
+  /** Those of the held messages that only wait for a handler that has lost its place. */
+  protected lingering = 0;
   /** The acquires in flight, those of them that wait, and the messages that they may bring. */
   #acquires = 0;
   #waiting = 0;
@@ -112,6 +114,20 @@ export abstract class Worker {
 
   protected terms?(): JobTerms;
 
+  /** How many messages may be with `handle` now. Call `schedule` when it rises. */
+  protected places(concurrency: number): number {
+    return concurrency;
+  }
+
+  /** Whether requests are put off, so that they can carry more. Some handler must then be about to end. */
+  protected gathers?(isAcquiring: boolean): boolean;
+
+  /** Called with 1 before an acquire, and with -1 after its messages have gone to `screen`. */
+  protected onAcquiring?(change: 1 | -1): void;
+
+  /** Returns the messages that are snoozed instead of handled, with their delays. */
+  protected screen?(arrivals: Held[]): Map<Held, number>;
+
   /** Runs before the first acquire. */
   protected prepare?(signal: AbortSignal | undefined): Promise<void>;
 
@@ -121,14 +137,14 @@ export abstract class Worker {
     if (this.prepare) await this.prepare(options.signal);
     await new Promise<void>((resolve) => {
       this.#onEnd = resolve;
-      this.#schedule();
+      this.schedule();
     });
     await this.renewals.stop();
     if (this.#failure) throw this.#failure.error;
   }
 
   /** Lets handlers that end together share a request. */
-  #schedule(): void {
+  protected schedule(): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
     soon(() => {
@@ -144,9 +160,11 @@ export abstract class Worker {
   #dispatch(): void {
     const isStopping = this.#isStopping();
     if (isStopping && this.#held === 0 && this.#acquires === 0) return this.#onEnd();
+    if (this.gathers?.(this.#acquires > 0)) return;
     const now = performance.now();
-    // No message is fetched ahead. Unconfirmed verdicts are bounded too.
-    const free = isStopping ? 0 : Math.min(this.#concurrency - this.#running, 2 * this.#concurrency - this.#held) - this.#covered;
+    const places = isStopping ? 0 : this.places(this.#concurrency);
+    // No message is fetched without a place. Unconfirmed verdicts are bounded too.
+    const free = Math.min(places - this.#running, 2 * places - this.#held + this.lingering) - this.#covered;
     const canCarry = ({ lock }: Held) => free > 0 && lock >= CARRIED_LOCK_MIN && this.#carriesFrom <= now;
     // A program that limits its connections has counted one for each worker to wait on.
     const mayWait = this.#waiting === 0 || (this.#waiting < WAITING_MAX && !FEW_CONNECTIONS && !this.transport.mayLimitConnections());
@@ -156,7 +174,7 @@ export abstract class Worker {
       if (batch.length > 0 || this.#acquires === 0) {
         void this.#acquire(free, wait, batch);
         // What has not fitted must not wait for this acquire.
-        if (this.#ready.size > 0) this.#schedule();
+        if (this.#ready.size > 0) this.schedule();
         return;
       }
     }
@@ -173,16 +191,17 @@ export abstract class Worker {
     this.#lastAcquireAt = sentAt;
     this.#count(1, max, wait);
     try {
-      const { messages, last_attempts, failures }: wire.Acquired & { failures?: Record<string, number> | null } = await longPoll(wait, signal, (wait) => this.#exchange(max, wait, terms, batch), (page) => page.messages.length);
+      const acquired = await longPoll(wait, signal, (wait) => this.#exchange(max, wait, terms, batch), (page) => page.messages.length);
+      const { messages } = acquired;
       this.#wasFull = messages.length === max;
       this.#wereAllFull &&= this.#wasFull;
-      const last = new Set(last_attempts);
-      const held = messages.map((message) => this.#hold(message, sentAt, terms?.timeout, last.has(message.token), failures?.[message.token] ?? 0));
+      const held = this.#hold(acquired, sentAt, terms?.timeout);
+      const delays = this.screen?.(held);
       const hasWaited = wait > 0 && !(wasFull && performance.now() - sentAt < PROMPT);
       // A snooze uses up no delivery.
       const isTooLate = signal?.aborted && (hasWaited || !this.drainsFirst);
       held.forEach((entry, index) => {
-        if (isTooLate) this.#settle(entry, new Snooze());
+        if (isTooLate || delays?.has(entry)) this.#settle(entry, new Snooze(delays?.get(entry)));
         else void this.#handle(messages[index]!, entry);
       });
     } catch (cause) {
@@ -190,13 +209,14 @@ export abstract class Worker {
       await this.transport.survive(error, signal).catch((error) => (this.#failure ??= { error }));
     }
     this.#count(-1, max, wait);
-    this.#schedule();
+    this.schedule();
   }
 
   #count(change: 1 | -1, max: number, wait: number): void {
     this.#acquires += change;
     this.#covered += change * max;
     if (wait > 0) this.#waiting += change;
+    this.onAcquiring?.(change);
   }
 
   /** With verdicts, it makes one attempt. After an error, the separate requests retry and report it. */
@@ -239,7 +259,7 @@ export abstract class Worker {
       }
     }
     this.#isAcknowledging = false;
-    this.#schedule();
+    this.schedule();
   }
 
   #onAcknowledged(batch: Held[], response: wire.Acquired | wire.Acknowledged): void {
@@ -262,13 +282,27 @@ export abstract class Worker {
     this.#settle(held, held.verdict instanceof Result ? held.verdict.storeAlone : held.verdict);
   }
 
-  #hold({ token, lock_ms: lock }: wire.Message, askedAt: number, timeout: string | undefined, isLastAttempt: boolean, failures: number): Held {
-    const now = performance.now();
-    const renewAt = now + this.renewalInterval(lock);
-    const held: Held = { token, lock, renewAt, expiresAt: now + lock, controller: new AbortController(), verdict: undefined, askedAt, timeout, isLastAttempt, failures };
-    this.#held++;
-    this.renewals.add(held);
-    return held;
+  #hold({ messages, last_attempts, failures, alone }: wire.Acquired & { failures?: Record<string, number> | null; alone?: string[] | null }, askedAt: number, timeout: string | undefined): Held[] {
+    const [now, last, suspects] = [performance.now(), new Set(last_attempts), new Set(alone)];
+    return messages.map(({ token, attempt, lock_ms: lock }) => {
+      const held: Held = {
+        token,
+        lock,
+        renewAt: now + this.renewalInterval(lock),
+        expiresAt: now + lock,
+        controller: new AbortController(),
+        verdict: undefined,
+        askedAt,
+        timeout,
+        attempt,
+        isLastAttempt: last.has(token),
+        isSuspect: suspects.has(token),
+        failures: failures?.[token] ?? 0,
+      };
+      this.#held++;
+      this.renewals.add(held);
+      return held;
+    });
   }
 
   async #handle(message: wire.Message, held: Held): Promise<void> {
@@ -282,7 +316,7 @@ export abstract class Worker {
     if (typeof outcome === "function") void outcome().then((next) => this.#settle(held, next));
     else if (outcome) this.#ready.add(Object.assign(held, { verdict: outcome }));
     else this.#finish(held);
-    this.#schedule();
+    this.schedule();
   }
 
   #finish(held: Held): void {

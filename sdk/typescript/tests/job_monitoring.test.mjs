@@ -4,7 +4,7 @@ import { createRequire } from "node:module";
 import { describe, test } from "node:test";
 import { compileFunction } from "node:vm";
 import { Client, Snooze } from "pilgrimage-client";
-import { forever, untilStopped } from "./job_support.mjs";
+import { untilStopped } from "./job_support.mjs";
 import { start, stopClock, stopNodesAfterwards, until } from "./support.mjs";
 
 const require = createRequire(`${process.env.OPENTELEMETRY}/`);
@@ -25,7 +25,9 @@ describe("Sentry and OpenTelemetry", () => {
 
     const client = new Client(url);
     await client.queue("ai").configure({ maxDeliveries: 1, lock: "1h" });
-    const handlers = { fails: () => Promise.reject(new RangeError("no")), succeeds() {}, breaks: () => Promise.reject(new TypeError("no")), stops: untilStopped, hangs: forever };
+    let unblock;
+    const unblocked = new Promise((resolve) => (unblock = resolve));
+    const handlers = { fails: () => Promise.reject(new RangeError("no")), succeeds() {}, breaks: () => Promise.reject(new TypeError("no")), stops: untilStopped, hangs: () => unblocked };
     const reported = { fails: ["RangeError"], succeeds: [], breaks: ["TypeError"], stops: ["TimeoutError"], hangs: ["Error", "TimeoutError"] };
     const submits = {};
     for (const key in handlers) submits[key] = await tracer.startActiveSpan("submit", (span) => client.jobs("ai").submit(1, { key }).then(() => span.spanContext()));
@@ -43,7 +45,7 @@ describe("Sentry and OpenTelemetry", () => {
     const given = { Client, Sentry, Snooze, SpanStatusCode, tracer, url, answer, timeout: 100, signal: stop.signal };
     const [, example] = readFileSync("node_modules/pilgrimage-client/README.md", "utf8").match(/^```javascript\n(.*?)^```/ms);
     const working = compileFunction(`return (async () => { ${example} })()`, Object.keys(given))(...Object.values(given));
-    await until("five spans and five errors", () => exporter.getFinishedSpans().length === 5 && events.length >= 5).finally(() => (stop.abort(), working));
+    await until("five spans and five errors", () => exporter.getFinishedSpans().length === 5 && events.length >= 5).finally(() => (unblock(), stop.abort(), working));
 
     for (const [key, errors] of Object.entries(reported)) {
       const span = exporter.getFinishedSpans().find(({ parentSpanContext }) => parentSpanContext?.spanId === submits[key].spanId);

@@ -155,12 +155,15 @@ describe("jobs", { concurrency: 8 }, () => {
     assert.deepEqual([signal.aborted, errors, (await client.jobs("own").get(id)).state], [false, [], "done"]);
   });
 
-  test("an error and a timeout fail an attempt with their reasons, even if the handler ignores its signal", async (t) => {
+  test("an error and a timeout fail an attempt with their reasons, and a handler that ignores its signal loses its place", async (t) => {
     await client.queue("failures").configure({ maxDeliveries: 2, backoff: "1m" });
     const handlers = { hangs: forever, stops: (job) => untilStopped(job).then(() => "partial"), fails: () => Promise.reject(new Error("out of paper")) };
     const jobs = client.jobs("failures");
     for (const name in handlers) await jobs.submit(name);
-    const { errors } = work(t, "failures", (job) => handlers[job.value](job), { timeout: 100 });
+    const { errors, close } = work(t, "failures", (job) => handlers[job.value](job), { timeout: 100, grace: 0 });
+    await until("two failures", async () => (await jobs.list()).filter(({ state }) => state === "retrying").length === 2);
+    // The job of the handler that hangs stays locked until the worker ends.
+    await close();
     await until("three failures", async () => (await jobs.list()).filter(({ state }) => state === "retrying").length === 3);
     const timedOut = "TimeoutError: the job ran longer than its timeout of 100 ms";
     assert.deepEqual((await jobs.list()).map(({ lastError }) => lastError), [timedOut, timedOut, "Error: out of paper"]);
