@@ -44,7 +44,8 @@ def test_typescript_offers_the_same_operations():
         "SnoozeOptions": options(pilgrimage.Queue.snooze),
         "GetJobOptions": options(pilgrimage.Jobs.get),
         "EventsUrlOptions": options(pilgrimage.Jobs.events_url),
-        "JobWorkOptions": options(pilgrimage.Jobs.work),
+        # Node.js cannot fork a running program, so only its command has processes.
+        "JobWorkOptions": options(pilgrimage.Jobs.work) - {"processes", "max_jobs_per_process"},
         "ProcessOptions": options(client.group) | options(pilgrimage.Group.process),
         "DeadLetterOptions": options(pilgrimage.Messages.dead_letters),
     }

@@ -90,7 +90,7 @@ def use_every_option(client, name, monkeypatch):
     monkeypatch.setattr("pilgrimage._job_feeds._MAX_DIRECT", 0)
     jobs.get(ids[2], wait=30, input=True)
     jobs.retry(ids[2])
-    jobs.list(state="all", key="k")
+    jobs.list(state="all", key="k", task="t")
     client.topics.create(f"{name}-large.results", max_record_bytes=1000)
     client.jobs(f"{name}-large").submit(1)
     stop.clear()

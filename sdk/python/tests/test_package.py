@@ -12,7 +12,7 @@ from pilgrimage.testing import Node
 from support import ROOT, TIMEOUT
 
 
-@pytest.mark.parametrize("name", ["Client", "Topics", "Schedules", "Sources", "ApiKeys", "Subscriptions", "Producer", "Messages", "Queue", "Jobs", "Subscription", "Group"])
+@pytest.mark.parametrize("name", ["Client", "Topics", "Schedules", "Sources", "ApiKeys", "Subscriptions", "Producer", "Messages", "Queue", "Jobs", "Subscription", "Group", "Task", "TaskHandle", "CollectedJobs"])
 def test_both_clients_have_the_same_methods(name):
     def methods(kind):
         found = {name: method for name, method in inspect.getmembers(kind) if name[0] != "_" or (name == "__init__" and "Client" in kind.__name__)}
@@ -34,7 +34,7 @@ def test_the_examples_of_the_readme_run(pilgrimage_node, tmp_path):
     # Importing the file runs the examples, and pytest then runs those that are tests.
     ended = subprocess.run([sys.executable, "-m", "pytest", "-qs"], cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT)
     assert ended.returncode == 0, ended.stdout + ended.stderr
-    for expected in ("ada {'id': 17}", "mail to ada@example.com attempt 1", "{'id': 19}", "2 passed"):
+    for expected in ("ada {'id': 17}", "mail to ada@example.com attempt 1", "Decimal('19.00')", "[('invoice', 'done', '2')]", "{'id': 19}", "2 passed"):
         assert expected in ended.stdout
 
 

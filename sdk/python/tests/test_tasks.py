@@ -212,6 +212,30 @@ def test_testing_collects_jobs_from_all_threads_and_runs_them_in_the_callers():
         assert not jobs
 
 
+def test_testing_works_across_the_boundary_of_an_event_loop():
+    blocking, later = Shop(Tasks(Client("http://localhost"))), Shop(AsyncTasks(AsyncClient("http://localhost")))
+    plain = later.app.task(lambda: asyncio.run(later.export.submit(1)).id, name="plain")
+
+    async def main():
+        with blocking.app.testing(), later.app.testing():
+            id = await (await plain.submit()).result(TIMEOUT)
+            return blocking.export.submit(1).result(TIMEOUT), await later.export.handle(id).result(TIMEOUT)
+
+    assert asyncio.run(main()) == (b"\xff", b"\xff")
+
+
+def test_testing_stops_a_running_job_that_is_cancelled():
+    app = Tasks(Client("http://localhost"))
+
+    @app.task
+    async def quits():
+        quits.handle(app.current_job().id).cancel()
+        await asyncio.sleep(TIMEOUT)
+
+    with app.testing():
+        assert quits.submit().get(TIMEOUT).state == "cancelled"
+
+
 def test_testing_ends_work_that_never_would():
     app = Tasks(Client("http://localhost"))
 

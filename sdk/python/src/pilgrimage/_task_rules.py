@@ -104,5 +104,5 @@ def on_unknown(task: str, attempt: int, failures: int) -> Snooze | Retry:
 
 def raised_deliveries(retries: Iterable[int], max_deliveries: int) -> int | None:
     """The `max_deliveries` that a queue needs, unless it has enough. One is for the first attempt, and one is spare for a worker that dies."""
-    needed = max(retries, default=0) + 2
+    needed = max(retries) + 2
     return needed if max_deliveries < needed else None

@@ -54,7 +54,8 @@ class Setup:
             interval: float = self._send_schedules(request) / 1000
             if self._interval is None:
                 for queue, tasks in self._queues.items():
-                    _prepare(request, queue, tasks)
+                    if tasks:
+                        _prepare(request, queue, tasks)
             self._interval = interval
         except PilgrimageError as error:
             if error.retryable and stopping():

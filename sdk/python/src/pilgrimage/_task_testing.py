@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from copy import deepcopy
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, overload
+from typing import Any, cast, overload
 
 from . import _wire
 from ._errors import NotFoundError
@@ -17,12 +17,12 @@ from ._job_handler import adapted, report
 from ._job_info import Job, decode_job, job_id
 from ._outcomes import Outcome, Reject, Retry
 from ._records import Draft, from_json
-from ._running_job import Attempt
+from ._running_job import Attempt, _is_on_loop
 from ._task_declaration import Declaration
 from ._task_dispatch import Dispatch
 from ._task_setup import MAX_DELIVERIES
 from ._task_store import Store, StoredJobs, Target
-from ._threads import finish
+from ._threads import finish, in_thread
 from ._time import Duration, seconds
 from ._transport import path
 
@@ -49,16 +49,23 @@ def _now() -> int:
     return time.time_ns() // 1_000_000
 
 
-async def _in_new_loop(pending: Awaitable[object]) -> object:
-    async def main() -> object:
-        return await pending
+async def _call_blocking(handler: Callable[[], object]) -> None:
+    async def main() -> None:
+        await cast(Awaitable[object], pending)
 
-    return asyncio.run(main())
+    if not inspect.isawaitable(pending := handler()):
+        return
+    if _is_on_loop():
+        # The test's own loop is blocked by this call.
+        in_thread(lambda: asyncio.run(main()), "pilgrimage-testing").result()
+    else:
+        asyncio.run(main())
 
 
-async def _on_this_loop(pending: Awaitable[object]) -> object:
-    # A cancellation of the job must not cancel the test.
-    return await asyncio.ensure_future(pending)
+async def _call_async(handler: Callable[[], object]) -> None:
+    """As in a worker, a plain function gets a thread, and a coroutine a task that can be cancelled without its caller."""
+    if inspect.isawaitable(pending := await asyncio.to_thread(handler)):
+        await asyncio.ensure_future(pending)
 
 
 class MemoryStore:
@@ -66,7 +73,7 @@ class MemoryStore:
 
     def __init__(self, tasks: Mapping[str, Declaration], dispatch: Dispatch, before_step: Callable[[], None], is_async: bool) -> None:
         self._tasks, self._dispatch, self.before_step = tasks, dispatch, before_step
-        self._await = _on_this_loop if is_async else _in_new_loop
+        self._call = _call_async if is_async else _call_blocking
         self.entries: dict[str, _Entry] = {}
         self._waiting: deque[_Entry] = deque()
         self._by_key: dict[tuple[str, str], str] = {}
@@ -145,8 +152,7 @@ class MemoryStore:
         handler = partial(self._dispatch.run_letter, entry.queue) if entry.is_letter else self._dispatch.run_job
         failure = None
         try:
-            if inspect.isawaitable(pending := adapted(handler, None)(attempt.job())):
-                await self._await(pending)
+            await self._call(partial(adapted(handler, None), attempt.job()))
         except asyncio.CancelledError:
             if attempt.stopped is None:
                 raise
@@ -245,5 +251,5 @@ class AsyncCollectedJobs(_Collected):
     """The jobs of a test as they are now, with their `input`, in the order of their submission."""
 
     async def drain(self, *, limit: int = _LIMIT) -> None:
-        """Runs jobs and `on_dead` hooks in this thread, without delays, until none waits. Raises `RuntimeError` beyond `limit` snoozes and new jobs."""
+        """As `CollectedJobs.drain`. Coroutines run on this loop, and plain functions in a thread."""
         await self._store.drain(limit)

@@ -34,7 +34,7 @@ class _App:
         self.queue, self._deadline = checked_name("queue", queue), positive_seconds("deadline", deadline)
         self._transport, self._around = transport, around
         self._tasks: dict[str, Declaration] = {}
-        # The queues to which any task may be submitted.
+        # Further queues to work, to which a subclass submits tasks.
         self._open_queues: list[str] = []
         self._store: Store = ClusterStore(transport)
 
@@ -85,7 +85,7 @@ class _App:
         names = known if chosen is None else [chosen] if isinstance(chosen, str) else list(chosen)
         if not names or not set(names) <= set(known):
             raise ValueError(f"queues must be some of the app's, which are {known}, not {names}")
-        queues = {queue: [task for task in tasks if task.queue == queue or queue in self._open_queues] for queue in names}
+        queues = {queue: [task for task in tasks if task.queue == queue] for queue in names}
         dispatch = Dispatch(self._tasks, self._adapt, partial(is_deleted, self._transport.lasting().blocking()))
         policy = TaskPolicy({task.name: task for task in tasks})
         assignments = [Assignment(queue, dispatch.run_job, policy) for queue in queues]
