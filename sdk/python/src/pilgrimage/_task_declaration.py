@@ -1,6 +1,5 @@
 """A task as its app knows it, whichever client it has."""
 
-import inspect
 from collections.abc import Callable
 from typing import Any
 
@@ -13,7 +12,7 @@ class Declaration:
 
     def __init__(self, function: Callable[..., Any], queue: str, options: TaskOptions) -> None:
         # The rest of the package works without msgspec.
-        from ._task_values import Values
+        from ._task_values import Values, signature_of
 
         if isinstance(function, str):
             raise TypeError(f"give a task's name as a keyword: @app.task(name={function!r})")
@@ -25,6 +24,6 @@ class Declaration:
         if (hook := self.rules.on_dead) is not None:
             check_handler(hook)
             try:
-                inspect.signature(hook).bind(None)
+                signature_of(hook).bind(None)
             except TypeError:
                 raise TypeError(f"on_dead of task {self.name!r} must take one argument, the dead job") from None

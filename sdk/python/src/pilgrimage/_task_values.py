@@ -19,6 +19,15 @@ from ._records import TOMBSTONE
 _SCALARS = (str, int, float, bool, type(None))
 
 
+def signature_of(function: Callable[..., object]) -> inspect.Signature:
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        # Otherwise a name that is not defined yet would raise.
+        return inspect.signature(function, annotation_format=Format.FORWARDREF)
+    return inspect.signature(function)
+
+
 def _to_builtin(value: Any) -> object:
     if hasattr(type(value), "model_dump"):
         return value.model_dump(mode="json", by_alias=True, round_trip=True)
@@ -103,12 +112,7 @@ class Values:
 
     def __init__(self, task: str, function: Callable[..., object]) -> None:
         self._task, self._function = task, function
-        if sys.version_info >= (3, 14):
-            from annotationlib import Format
-
-            self.signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
-        else:
-            self.signature = inspect.signature(function)
+        self.signature = signature_of(function)
         parameters = self.signature.parameters.values()
         self._rest = next((parameter.name for parameter in parameters if parameter.kind is Parameter.VAR_KEYWORD), None)
         self._star = next((parameter.name for parameter in parameters if parameter.kind is Parameter.VAR_POSITIONAL), None)
