@@ -8,6 +8,7 @@ use pilgrimage::api::v1::{
 };
 use pilgrimage::client::TraceOptions;
 use pilgrimage::types::{Offset, Partition, TopicName};
+use pilgrimage_core::record::{TASK, task_name};
 
 use crate::connection::target::Target;
 use crate::failure::Failure;
@@ -105,8 +106,11 @@ fn story(
     let value = record.value.as_ref().map_or("(binary)", |it| it.get());
     let value: String = value.chars().take(VALUE_CHARS).collect();
     let (time, value) = (output::time(record.timestamp), shown(value.as_bytes()));
+    let task = record.headers.iter().find(|it| it.0 == TASK);
+    let task = task.and_then(|it| task_name(&it.1).ok());
+    let task = task.map(|it| format!("task {it}  ")).unwrap_or_default();
     let head = format!(
-        "{topic}/{}:{}  {time}  {value}",
+        "{topic}/{}:{}  {time}  {task}{value}",
         record.partition, record.offset
     );
     // Among a thousand filtered subscriptions, the few that want the record come first.

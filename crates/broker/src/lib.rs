@@ -85,7 +85,7 @@ pub mod positions {
 pub mod jobs {
     pub use pilgrimage_messaging::jobs::{
         Completed, Completion, Ending, Failure, FollowedJob, JobEndings, JobError, JobEvent,
-        JobEvents, JobQuery, JobTerms, results_topic,
+        JobEvents, JobLabels, JobQuery, JobTerms, results_topic,
     };
 }
 

@@ -257,6 +257,7 @@ carried!(
     crate::jobs::requests::SetTimeouts,
     crate::dead_letters::retry::NoteRetries,
     queues::job_terms::TakeJobs,
+    queues::job_terms::TakeMarkedJobs,
     queues::refused_workers::NoteRefusedWorker,
     queues::report::ListLetterTopics,
     queues::report::ReadDemand,

@@ -30,7 +30,9 @@ export type AcquireRequest = {
 export type Acquired = {
   acknowledged?: number;
   acquire_error?: string;
+  alone?: Array<string>;
   cancelled?: Array<string>;
+  failures?: { [name: string]: number };
   last_attempts?: Array<string>;
   lost?: Array<string>;
   messages: Array<Message>;
@@ -410,6 +412,7 @@ export type Job = {
   started_at?: number | null;
   state: MessageState;
   submitted_at?: number | null;
+  task?: string | null;
 };
 
 export type JobList = {

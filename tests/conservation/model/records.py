@@ -8,6 +8,8 @@ from typing import NamedTuple
 
 from model.rules import Rule
 
+TASKS = ("mail", "export")
+
 
 class Position(NamedTuple):
     partition: int
@@ -59,8 +61,12 @@ class Record:
         return None if self.size is None else f"é{self.id}-{shake_128(b'%d' % self.id).hexdigest(self.size // 2)}"
 
     @property
+    def task(self) -> str:
+        return TASKS[self.id % len(TASKS)]
+
+    @property
     def headers(self) -> dict[str, str]:
-        return {"id": str(self.id)} | ({"deliver-after": f"{self.delay}s"} if self.delay else {}) | ({self.header: "own"} if self.header else {})
+        return {"id": str(self.id), "task": self.task} | ({"deliver-after": f"{self.delay}s"} if self.delay else {}) | ({self.header: "own"} if self.header else {})
 
     @property
     def is_committed(self) -> bool:

@@ -1,4 +1,4 @@
-"""Listing jobs by state and by key."""
+"""Listing jobs by state, key and task."""
 
 import time
 from collections import Counter
@@ -7,6 +7,7 @@ from urllib.parse import urlencode
 
 from model.job_lists import FILTERS, check_order, identify, matches
 from model.queue import Queue
+from model.records import TASKS
 from model.rules import require
 from world import PERCENTS, QUEUES, World, pick
 
@@ -19,9 +20,9 @@ from operations.registry import operation
 PAGES = 8
 
 
-def read_list(world: World, queue: Queue, state: str, key: str | None, limit: int) -> dict[str, Any]:
+def read_list(world: World, queue: Queue, state: str, key: str | None, limit: int, task: str | None = None) -> dict[str, Any]:
     """Reads all pages, and checks each job on them."""
-    jobs, began, query = [], time.time(), {"state": state, "limit": limit} | ({"key": key} if key else {})
+    jobs, began, query = [], time.time(), {"state": state, "limit": limit} | ({"key": key} if key else {}) | ({"task": task} if task else {})
     while True:
         page = world.http.get(f"{world.path(queue.name)}/jobs?{urlencode(query)}")
         require(len(page["jobs"]) <= limit, "a page of jobs exceeds its limit", query, page)
@@ -33,8 +34,10 @@ def read_list(world: World, queue: Queue, state: str, key: str | None, limit: in
     check_order(jobs)
     for job in jobs:
         is_wanted = key in (None, job.get("key")) and any(True in matches(job, it, began, time.time()) for it in state.split(","))
-        require(is_wanted, "a list has a job of another state or key", queue.name, query, job)
+        require(is_wanted and task in (None, job.get("task")), "a list has a job of another state, key or task", queue.name, query, job)
         if (record := identify(queue, job)) and has_job(world, record):
+            # Some ways of writing leave the header out.
+            require(job.get("task") in (None, record.task), "a job has another task", queue.name, record, job)
             world.jobs[queue.name].compare(queue, record, job)
     return {it["id"]: it for it in jobs}
 
@@ -61,8 +64,11 @@ def list_jobs(world: World, queue: str, key: int | None, limit: int) -> object:
     for state in ("all", *FILTERS, "dead,cancelled,running"):
         size = sum(True in matches(job, it, began, began) for job in before.values() for it in state.split(","))
         lists[state] = read_list(world, model, state, chosen, max(limit, size // PAGES))
+    of_task = read_list(world, model, "all", chosen, max(limit, len(before) // PAGES), TASKS[0])
     after, ended = read_all(world, model, chosen), time.time()
     steady = [it for name, it in before.items() if name in after and after[name]["state"] == it["state"]]
+    missing = [job for job in steady if job.get("task") == TASKS[0] and job["id"] not in of_task]
+    require(not missing, "a list lacks jobs of its task", queue, chosen, missing)
     for state, listed in lists.items():
         missing = [job for job in steady if job["id"] not in listed and any(matches(job, it, began, ended) == {True} for it in state.split(","))]
         require(not missing, "a list lacks jobs of its state", queue, state, chosen, missing)

@@ -4,3 +4,4 @@ mod commands;
 mod history;
 mod lists;
 mod requests;
+mod tasks;

@@ -27,10 +27,13 @@ pub(super) struct List {
     /// KEY is in base64, as `consume` shows binary keys.
     #[arg(long, requires = "key")]
     base64: bool,
+    /// Only jobs of this task.
+    #[arg(long, value_name = "NAME", value_parser = super::parse_task)]
+    task: Option<String>,
     /// Maximum number of jobs. Default: 100.
     #[arg(long, short = 'n')]
     limit: Option<NonZeroUsize>,
-    /// Continue the list that has printed this token, with the same states and key.
+    /// Continue the list that has printed this token, with the same filters.
     #[arg(long, value_name = "TOKEN", allow_hyphen_values = true)]
     page_token: Option<String>,
 }
@@ -39,11 +42,12 @@ pub(super) async fn run(client: &Client, args: List, output: Output) -> Result<(
     let (jobs, mut which) = (client.jobs(&args.queue), ListJobs::default());
     (which.states, which.page_token) = (args.state, args.page_token);
     which.key = args.key.map(|it| key_bytes(&it, args.base64)).transpose()?;
+    which.task = args.task;
     let limit = args.limit.map_or(limits::PAGE_DEFAULT, NonZeroUsize::get);
     let mut found = Vec::new();
     while found.len() < limit {
         which.limit = Some((limit - found.len()).min(limits::PAGE_MAX));
-        let is_plain = which.key.is_none() && which.page_token.is_none();
+        let is_plain = which.key.is_none() && which.task.is_none() && which.page_token.is_none();
         let page = match jobs.list_page(&which).await {
             Err(error) if is_plain && error.status() == Some(400) => {
                 return Err(Failure::from(error).hint(NEEDED_VERSION));

@@ -10,6 +10,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use pilgrimage::api::v1::{Job, JobId, MessageState};
 use pilgrimage::client::{Client, Idempotency, JobEvent, Jobs, Publish};
 use pilgrimage::types::{GroupName, TopicName};
+use pilgrimage_core::record::{InvalidTaskName, TASK, task_name};
 use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -79,12 +80,15 @@ enum Action {
 struct Submit {
     /// The queue's name.
     queue: GroupName,
-    /// The job's value: text, or JSON with --format json.
-    #[arg(allow_negative_numbers = true)]
-    value: String,
-    /// Format of VALUE.
-    #[arg(long, value_enum, ignore_case = true, default_value_t)]
-    format: Format,
+    /// The job's value: text, or JSON with --format json. With --task, its arguments as JSON, by default {}.
+    #[arg(allow_negative_numbers = true, required_unless_present = "task")]
+    value: Option<String>,
+    /// The task that runs the job.
+    #[arg(long, value_name = "NAME", value_parser = parse_task)]
+    task: Option<String>,
+    /// Format of VALUE. Default: text, or json with --task.
+    #[arg(long, value_enum, ignore_case = true)]
+    format: Option<Format>,
     /// The job's key, such as its customer.
     #[arg(long, short, allow_negative_numbers = true)]
     key: Option<String>,
@@ -96,11 +100,14 @@ struct Submit {
     wait: Option<Option<Duration>>,
 }
 
-#[derive(Debug, Clone, Copy, Default, ValueEnum)]
+#[derive(Debug, Clone, Copy, ValueEnum)]
 enum Format {
-    #[default]
     Text,
     Json,
+}
+
+fn parse_task(text: &str) -> Result<String, InvalidTaskName> {
+    task_name(text).map(str::to_owned)
 }
 
 /// What `get --follow` prints for programs.
@@ -175,9 +182,15 @@ fn with_input_of(earlier: Job, mut job: Job) -> Job {
 
 async fn submit(client: &Client, args: Submit, output: Output) -> Result<(), Failure> {
     let (queue, jobs) = (&args.queue, client.jobs(&args.queue));
-    let mut record = Publish::new(args.value.clone());
+    let value = args.value.unwrap_or_else(|| "{}".into());
+    let format = args.format.unwrap_or(match args.task {
+        Some(_) => Format::Json,
+        None => Format::Text,
+    });
+    let mut record = Publish::new(value.clone());
     record.key = args.key;
-    match (args.format, serde_json::from_str::<&RawValue>(&args.value)) {
+    record.headers.extend(args.task.map(|it| (TASK.into(), it)));
+    match (format, serde_json::from_str::<&RawValue>(&value)) {
         (Format::Json, Ok(_)) => record.content_type = Some("application/json".into()),
         (Format::Json, Err(error)) => {
             return Err(Failure::usage(format!("VALUE is not JSON: {error}")));

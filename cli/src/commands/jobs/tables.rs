@@ -47,6 +47,7 @@ fn input(job: &Job) -> Option<String> {
 pub(super) fn describe(job: &Job, details: bool) -> String {
     let fields = [
         ("Job", Some(job.id.to_string())),
+        ("Task", job.task.as_deref().map(escaped)),
         ("Key", key(job)),
         ("State", Some(state(job))),
         ("Attempt", job.attempt.map(|it| it.to_string())),
@@ -91,6 +92,7 @@ fn present(fields: impl IntoIterator<Item = (&'static str, Option<String>)>) -> 
 
 /// Each job on one line.
 pub(super) fn list(jobs: &[Job]) -> String {
+    let has_tasks = jobs.iter().any(|it| it.task.is_some());
     let rows = jobs.iter().map(|job| {
         let cells = [
             Some(job.id.to_string()),
@@ -102,9 +104,13 @@ pub(super) fn list(jobs: &[Job]) -> String {
             input(job).as_deref().map(cell),
             job.last_error.as_deref().map(cell),
         ];
-        Vec::from(cells.map(Option::unwrap_or_default))
+        let mut cells = Vec::from(cells.map(Option::unwrap_or_default));
+        if has_tasks {
+            cells.insert(1, job.task.as_deref().map(escaped).unwrap_or_default());
+        }
+        cells
     });
-    let headings = [
+    let mut headings = vec![
         "JOB",
         "STATE",
         "ATTEMPT>",
@@ -114,6 +120,9 @@ pub(super) fn list(jobs: &[Job]) -> String {
         "INPUT",
         "LAST ERROR",
     ];
+    if has_tasks {
+        headings.insert(1, "TASK");
+    }
     output::table(&headings, rows.collect())
 }
 

@@ -126,6 +126,9 @@ pub struct Job {
     /// `TOPIC:PARTITION:OFFSET:TIMESTAMP` of its record.
     #[schema(value_type = String)]
     pub id: JobId,
+    /// The name of its task, from the header `task` of its record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
     /// Its key as text, if that is valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
@@ -182,7 +185,7 @@ pub struct Job {
     /// When it got its result, died or was cancelled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<i64>,
-    /// The value of its record, if that is JSON or text. Only a list by state or key and a read with `input=true` have it.
+    /// The value of its record, if that is JSON or text. Only a filtered list and a read with `input=true` have it.
     #[serde(
         default,
         deserialize_with = "present",
@@ -241,7 +244,7 @@ impl FromStr for JobFilter {
 /// Jobs of a queue. A page may be short or empty although there are more.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct JobList {
-    /// The newest first. A list without a state or a key is ordered by topic, partition and offset.
+    /// The newest first. A list without a filter is ordered by topic, partition and offset.
     pub jobs: Vec<Job>,
     /// Send this as `page_token` to get the next page; absent on the last.
     #[serde(default, skip_serializing_if = "Option::is_none")]

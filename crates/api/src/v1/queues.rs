@@ -1,5 +1,6 @@
 //! Queues: topics consumed message by message.
 
+use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
 use serde::de::{self, Error, MapAccess, Visitor};
@@ -235,7 +236,7 @@ pub struct AcquireRequest {
     /// Each delivery ends this long after it began, at most 7 days, whatever its `lock_ms` and its renewals are.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<String>,
-    /// Asks for the list of this name.
+    /// Asks for the list of this name, and for `failures` and `alone`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub last_attempts: bool,
 }
@@ -320,6 +321,13 @@ pub struct Acquired {
     /// With `last_attempts` or `timeout`, the tokens of the deliveries after whose failure their messages are dead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub last_attempts: Vec<String>,
+    /// With either, the number of earlier deliveries that were not snoozed, by token, unless it is 0. From cluster level 10.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub failures: BTreeMap<String, u32>,
+    /// With either, the tokens of the jobs that may be what kills their workers, and so should each run alone. Their last
+    /// lock has expired, and they have failed twice or have no further delivery. From cluster level 10.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alone: Vec<String>,
     /// Why no messages could be acquired, although the acknowledgements were committed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

@@ -16,9 +16,11 @@ pub struct ListJobs {
     pub states: Vec<JobFilter>,
     /// Only jobs with this key.
     pub key: Option<Vec<u8>>,
+    /// Only jobs of this task.
+    pub task: Option<String>,
     /// The most jobs in the page, from 1 to 1,000.
     pub limit: Option<usize>,
-    /// The `next_page_token` of the previous page, which had the same states and key.
+    /// The `next_page_token` of the previous page, which had the same filters.
     pub page_token: Option<String>,
 }
 
@@ -58,6 +60,7 @@ impl Jobs {
             let call = self.client.request(Method::GET, &path);
             let call = call.with(|it| {
                 it.query(&[("limit", which.limit)])
+                    .query(&[("task", &which.task)])
                     .query(&[("page_token", token)])
             });
             let page: JobList = call.json().await?;

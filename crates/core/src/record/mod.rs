@@ -22,6 +22,7 @@ mod rewrite;
 pub mod seal;
 mod seamless;
 mod sparse;
+mod task;
 #[cfg(test)]
 mod tests;
 mod trace;
@@ -52,6 +53,7 @@ pub use redriven::{DEAD_LETTER_QUEUE, RedrivenCopy, without_redriven};
 pub use rewrite::Span;
 pub use seamless::{cut_at, seamless};
 pub use sparse::SparseBuilder;
+pub use task::{InvalidTaskName, TASK, task_name, task_of};
 pub use trace::{TRACEPARENT, TRACESTATE, TraceContext};
 pub use transaction_tag::{Decision, TransactionKey, TransactionTag};
 

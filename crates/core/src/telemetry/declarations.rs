@@ -215,6 +215,14 @@ declare! {
         QUEUE_WAIT_SECONDS: histogram "pilgrimage_queue_wait_seconds" [queue];
         /// Time that a worker took for a message.
         QUEUE_RUN_SECONDS: histogram "pilgrimage_queue_run_seconds" [queue];
+        /// Jobs of a task that this node has stored as `done` or `dead`.
+        TASK_FINISHED: counter "pilgrimage_task_finished_total" [queue, task, outcome], "task" => "tasks.md";
+        /// Deliveries by this node that were not a job's first.
+        TASK_RETRIES: counter "pilgrimage_task_retries_total" [queue, task];
+        /// Time from being due to the first delivery, on the node that served it.
+        TASK_WAIT_SECONDS: histogram "pilgrimage_task_wait_seconds" [queue, task];
+        /// Time from a delivery to its result, if this node served both.
+        TASK_RUN_SECONDS: histogram "pilgrimage_task_run_seconds" [queue, task];
         /// Dead letters that are neither redriven nor discarded.
         QUEUE_PENDING_DEAD_LETTERS: gauge "pilgrimage_queue_pending_dead_letters" [queue];
         /// Dead messages since the queue was created.

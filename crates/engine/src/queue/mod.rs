@@ -49,7 +49,7 @@ pub use endings::uncopied::{Extent, Uncopied, UncopiedLetters};
 pub use fair::{Deliveries, Fairness, KeyBacklog, KeyLimit, KeyRate};
 pub use filters::stretches::{Demand, Restart, Stretch, pass_excluded};
 pub use jobs::{
-    FoundJobs, JobStatus, JobTimes, Lapse, Loss, Note, Phase, Rejection, RetriedAs, Snooze,
+    FoundJobs, JobStatus, JobTimes, Lapse, Loss, Marks, Note, Phase, Rejection, RetriedAs, Snooze,
     TokenCheck, shorten_stack,
 };
 pub use keys::salt::key_hint;

@@ -1,12 +1,16 @@
 //! The acknowledgements that an acquire carries, and their results.
 
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
 use super::actions::{Outcomes, lost_renewals, timeout_ms};
 use crate::AdmittedApp;
 use crate::error::{ApiError, asks_to_retry};
 use pilgrimage_api::v1::{AcknowledgeRequest, Acknowledged, AcquireRequest, RefusedResult};
 use pilgrimage_broker::jobs::JobTerms;
 use pilgrimage_core::types::GroupName;
-use pilgrimage_engine::queue::{LockLost, Loss, Token};
+use pilgrimage_engine::queue::{LockLost, Loss, Marks, Token};
 use pilgrimage_render::json_out::put;
 
 /// What a worker of jobs adds to an acquire.
@@ -14,7 +18,7 @@ pub(super) fn job_terms(request: &AcquireRequest) -> Result<Option<JobTerms>, Ap
     let timeout_ms = request.timeout.as_deref().map(timeout_ms).transpose()?;
     let terms = JobTerms {
         timeout_ms,
-        last_attempts: Vec::new(),
+        marks: Vec::new(),
     };
     Ok((timeout_ms.is_some() || request.last_attempts).then_some(terms))
 }
@@ -80,18 +84,35 @@ pub(super) fn head(
         None => out.push(b'{'),
     }
     if let Some(terms) = terms {
-        out.extend_from_slice(b"\"last_attempts\":");
-        put(
-            &mut out,
-            &Vec::from_iter(terms.last_attempts.iter().map(Token::to_string)),
-        );
-        out.push(b',');
+        put_marks(&mut out, &terms.marks);
     }
     if let Some(error) = acquire_error {
-        out.extend_from_slice(b"\"acquire_error\":");
-        put(&mut out, &error);
-        out.push(b',');
+        put_field(&mut out, "acquire_error", &error);
     }
     out.extend_from_slice(b"\"messages\":[");
     out
+}
+
+fn put_field(out: &mut Vec<u8>, name: &str, value: &impl Serialize) {
+    put(out, &name);
+    out.push(b':');
+    put(out, value);
+    out.push(b',');
+}
+
+fn put_marks(out: &mut Vec<u8>, marks: &[Marks]) {
+    let tokens = |is_marked: fn(&&Marks) -> bool| {
+        let marked = marks.iter().filter(is_marked);
+        Vec::from_iter(marked.map(|it| it.token.to_string()))
+    };
+    put_field(out, "last_attempts", &tokens(|it| it.is_last));
+    let failed = marks.iter().filter(|it| it.failures != 0);
+    let failures = BTreeMap::from_iter(failed.map(|it| (it.token.to_string(), it.failures)));
+    if !failures.is_empty() {
+        put_field(out, "failures", &failures);
+    }
+    let alone = tokens(|it| it.is_suspect);
+    if !alone.is_empty() {
+        put_field(out, "alone", &alone);
+    }
 }

@@ -16,6 +16,7 @@ use crate::error::ApiError;
 use crate::extract::{Group, Params, cut, page_limit};
 use pilgrimage_api::v1::{JobFilter, JobList, Problem};
 use pilgrimage_broker::jobs::{JobError, JobQuery, results_topic};
+use pilgrimage_core::record::task_name;
 use pilgrimage_core::types::Code;
 
 /// Which page of jobs to list.
@@ -32,6 +33,8 @@ pub(crate) struct JobListParams {
     state: Option<String>,
     /// Only the jobs with this key. Any bytes, percent-encoded.
     key: Option<String>,
+    /// Only the jobs of this task. It has no index, so a rare one may take many pages.
+    task: Option<String>,
 }
 
 fn states(text: &str) -> Result<Vec<JobFilter>, ApiError> {
@@ -47,11 +50,11 @@ fn states(text: &str) -> Result<Vec<JobFilter>, ApiError> {
     Ok(states)
 }
 
-/// Lists the running and retrying jobs of a queue with their last errors, or its jobs by state and by key.
+/// Lists the running and retrying jobs of a queue with their last errors, or its jobs by state, key and task.
 ///
 /// It needs `read` on the queue's topics, and for `last_error` also on its dead-letter topic.
 ///
-/// With `state` or `key`, the newest job comes first, and each has its input, its result and its times. That also needs
+/// With `state`, `key` or `task`, the newest job comes first, and each has its input, its result and its times. That also needs
 /// `read` on `QUEUE.results`. If the queue does not exist, the records of its topic are listed as waiting.
 #[utoipa::path(get, path = "/v1/queues/{group}/jobs", tag = "Jobs",
     params(("group" = String, Path, description = "Name of the queue"), JobListParams),
@@ -67,7 +70,10 @@ pub(crate) async fn list_jobs(
     caller: Caller,
     budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
-    let is_search = params.state.is_some() || params.key.is_some();
+    let is_search = params.state.is_some() || params.key.is_some() || params.task.is_some();
+    if let Some(task) = &params.task {
+        task_name(task).map_err(|error| ApiError::invalid(format!("{:?}: {error}", cut(task))))?;
+    }
     let (states, limit) = (
         states(params.state.as_deref().unwrap_or("all"))?,
         page_limit(params.limit)?,
@@ -93,6 +99,7 @@ pub(crate) async fn list_jobs(
             key: params
                 .key
                 .map(|text| query::bytes(&uri, "key").unwrap_or_else(|| text.into())),
+            task: params.task,
             page_token: params.page_token.filter(|it| !it.is_empty()),
             limit,
             sees_errors,

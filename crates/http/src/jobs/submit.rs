@@ -32,7 +32,7 @@ use crate::produce::idempotency::{once, put_replayed};
 use crate::produce::publish::append;
 use pilgrimage_api::v1::{Addressed, JobId, JobLine, JobSubmission, NDJSON, Problem};
 use pilgrimage_broker::budget::Share;
-use pilgrimage_broker::jobs::{JobEndings, results_topic};
+use pilgrimage_broker::jobs::{JobEndings, JobLabels, results_topic};
 use pilgrimage_broker::{Once, Produce};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{GroupName, TopicName, limits};
@@ -225,9 +225,8 @@ struct NewJobs {
 
 #[derive(Default)]
 struct Stored {
-    /// With their keys.
-    jobs: Vec<(JobId, Option<Bytes>)>,
-    /// Whether they are new, and are stored with those keys.
+    jobs: Vec<(JobId, JobLabels)>,
+    /// Whether they are new, and are stored with those labels.
     are_known: bool,
     is_replayed: bool,
     /// The memory of their decoded records.
@@ -281,12 +280,8 @@ impl NewJobs {
         parts: &Parts,
         encode: bool,
     ) -> Result<Stored, ApiError> {
-        // A slice would keep the whole body.
-        let keys = self
-            .records
-            .iter()
-            .map(|it| it.1.key.as_deref().map(Bytes::copy_from_slice));
-        let (keys, topic) = (Vec::from_iter(keys), self.topic);
+        let labels = self.records.iter().map(|it| JobLabels::of(&it.1));
+        let (labels, topic) = (Vec::from_iter(labels), self.topic);
         let how = Produce {
             once: self.once,
             ..Produce::default()
@@ -298,7 +293,7 @@ impl NewJobs {
             .iter()
             .map(|it| JobId::new(topic.clone(), it.partition.0, it.offset.0, it.timestamp.0));
         Ok(Stored {
-            jobs: ids.zip(keys).collect(),
+            jobs: ids.zip(labels).collect(),
             are_known: !produced.replayed && !encode,
             is_replayed: produced.replayed,
             share: self.share,

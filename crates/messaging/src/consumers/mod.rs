@@ -293,10 +293,9 @@ impl Consumers {
     /// Health samples of the groups and queues that are coordinated here.
     #[boxed]
     pub async fn samples(&self) -> Vec<(ConsumerKind, GroupName, Sample)> {
-        self.queues
-            .message_reader
-            .wait_times
-            .forget_unused(self.node.now());
+        let reader = &self.queues.message_reader;
+        reader.wait_times.forget_unused(self.node.now());
+        reader.task_metrics.forget_unused(self.node.now());
         let mut queues = Vec::new();
         for queue in self.queues_here().await {
             queues.push(async move {

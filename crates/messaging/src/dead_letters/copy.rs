@@ -9,7 +9,7 @@ use super::headers::{CUT, DEAD_LETTER_HEADERS, EVENT, LAPSE, STACK, message_of};
 use crate::read::{Amount, RecordCursor, report_corrupt};
 use crate::{FetchError, GroupError, ProduceError};
 use pilgrimage_core::record::{
-    BatchError, Fingerprint, Format, Lineage, Record, RecordId, StoredRecord, hash_key,
+    BatchError, Fingerprint, Format, Lineage, Record, RecordId, StoredRecord, hash_key, task_of,
 };
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::threshold;
@@ -213,6 +213,11 @@ impl DeadLetters {
                 self.write_alone(to, letter).await?;
             }
             copied.push(letter.token);
+            let task = letter.message.as_ref().and_then(task_of);
+            if let Some(task) = task.filter(|_| queue.subscription().is_none()) {
+                let metrics = &self.queues.message_reader.task_metrics;
+                metrics.on_dead((queue, task), self.node.now());
+            }
         }
         Ok(read?)
     }

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::locate::Located;
 use super::workers::shorten_reason;
-use super::{JobError, Jobs};
+use super::{JobError, JobLabels, Jobs};
 use crate::GroupError;
 use crate::queues::results::records::{Delivery, ShownKey, error_of, result_key, results_topic};
 use crate::queues::results::{Destination, NewResult, ResultOutcome, StoreResults};
@@ -344,6 +344,10 @@ impl Jobs {
         match self.retry_while_full(&request, outcomes).await {
             Ok(outcomes) => {
                 for (slot, (result, outcome)) in sent.zip(request.results.iter().zip(outcomes)) {
+                    if let (ResultOutcome::Stored, Some(task)) = (outcome, &result.task) {
+                        let metrics = &self.queues.message_reader.task_metrics;
+                        metrics.on_done((&request.queue, task), result.token, self.node.now());
+                    }
                     *slot = self
                         .explain(&request.queue, result, outcome)
                         .await
@@ -428,9 +432,9 @@ fn new_result(
     completion: Completion,
     located: Located,
 ) -> Result<NewResult, Arc<JobError>> {
-    let (at, key) = match located {
-        Located::Job(at, origin) => (at, origin.key),
-        Located::Removed(at) => (at, None),
+    let (at, labels) = match located {
+        Located::Job(at, origin) => (at, origin.labels),
+        Located::Removed(at) => (at, JobLabels::default()),
         Located::Nothing => return Err(Arc::new(JobError::NotFound(queue.clone(), completion.id))),
     };
     let (value, error) = match completion.value {
@@ -440,7 +444,8 @@ fn new_result(
     Ok(NewResult {
         id: completion.id,
         at,
-        key: ShownKey::new(key.as_deref()),
+        key: ShownKey::new(labels.key.as_deref()),
+        task: labels.task,
         token: completion.token,
         value,
         error,

@@ -132,7 +132,7 @@ impl FollowedJob {
             return Ok(Vec::new());
         };
         let (source, origins) = (
-            (&self.id.topic, self.origin.key.as_ref()),
+            (&self.id.topic, self.origin.labels.key.as_ref()),
             vec![origin_of(&self.id)],
         );
         let letters = self

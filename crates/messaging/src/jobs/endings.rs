@@ -3,11 +3,9 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::locate::{Located, Origin};
 use super::watchers::{JOBS_PER_REQUEST, JobUpdate, Watcher};
-use super::{FollowedJob, JobError, Jobs};
+use super::{FollowedJob, JobError, JobLabels, Jobs};
 use crate::GroupError;
 use crate::budget::Share;
 use crate::queues::results::records::results_topic;
@@ -38,8 +36,8 @@ pub struct JobEndings {
     jobs: Arc<Jobs>,
     queue: GroupName,
     results: TopicName,
-    /// Each job with its key, until it is returned.
-    awaited: Vec<Option<(JobId, Option<Bytes>)>>,
+    /// Each job with its labels, until it is returned.
+    awaited: Vec<Option<(JobId, JobLabels)>>,
     left: usize,
     /// The indexes of the jobs whose records and states are not read yet.
     unread: VecDeque<u32>,
@@ -70,42 +68,42 @@ impl Jobs {
 }
 
 impl JobEndings {
-    fn push(&mut self, id: JobId, key: Option<Bytes>) -> u32 {
-        self.awaited.push(Some((id, key)));
+    fn push(&mut self, id: JobId, labels: JobLabels) -> u32 {
+        self.awaited.push(Some((id, labels)));
         self.left += 1;
         self.awaited.len() as u32 - 1
     }
 
     /// Adds a job that may have ended long ago, or may not exist.
     pub fn add_earlier(&mut self, id: JobId) {
-        let index = self.push(id, None);
+        let index = self.push(id, JobLabels::default());
         self.unread.push_back(index);
     }
 
-    /// Adds jobs that were just appended with these keys, which saves reading them.
-    pub fn add_new(&mut self, new: Vec<(JobId, Option<Bytes>)>) {
+    /// Adds jobs that were just appended with these labels, which saves reading them.
+    pub fn add_new(&mut self, new: Vec<(JobId, JobLabels)>) {
         let topic = new
             .first()
             .and_then(|it| self.jobs.node.find_topic(&it.0.topic));
-        let keys = new.iter().filter_map(|it| it.1.as_ref());
-        let Some(topic) = topic.filter(|_| self.charge(keys.map(Bytes::len).sum()).is_ok()) else {
+        let bytes = new.iter().map(|it| it.1.bytes()).sum();
+        let Some(topic) = topic.filter(|_| self.charge(bytes).is_ok()) else {
             return new.into_iter().for_each(|(id, _)| self.add_earlier(id));
         };
-        let positions = new.into_iter().map(|(id, key)| {
+        let positions = new.into_iter().map(|(id, labels)| {
             let at = Position {
                 topic: topic.entry.id,
                 partition: Partition(id.partition),
                 offset: Offset(id.offset),
             };
-            (self.push(id, key), at)
+            (self.push(id, labels), at)
         });
         let positions = Vec::from_iter(positions);
         self.watcher.add(positions);
     }
 
-    fn charge(&mut self, key_bytes: usize) -> Result<(), JobError> {
-        if key_bytes != 0 {
-            let held = self.jobs.waits.take(key_bytes)?;
+    fn charge(&mut self, label_bytes: usize) -> Result<(), JobError> {
+        if label_bytes != 0 {
+            let held = self.jobs.waits.take(label_bytes)?;
             self.shares.push(held);
         }
         Ok(())
@@ -151,10 +149,10 @@ impl JobEndings {
 
     /// None if it was returned already.
     fn followed(&self, index: u32, at: Option<Position>) -> Option<FollowedJob> {
-        let (id, key) = self.awaited.get(index as usize)?.clone()?;
+        let (id, labels) = self.awaited.get(index as usize)?.clone()?;
         let names = (self.queue.clone(), self.results.clone());
         let origin = Origin {
-            key,
+            labels,
             ..Origin::default()
         };
         Some(FollowedJob::new(&self.jobs, names, id, at, origin))
@@ -198,19 +196,19 @@ impl JobEndings {
             .filter_map(|it| self.awaited[*it as usize].as_ref());
         let ids = Vec::from_iter(jobs.map(|it| &it.0));
         let located = self.jobs.locate_all(&self.queue, &ids).await;
-        let keys = located.iter().filter_map(|it| match it {
-            Ok(Located::Job(_, origin)) => origin.key.as_ref(),
-            _ => None,
+        let bytes = located.iter().map(|it| match it {
+            Ok(Located::Job(_, origin)) => origin.labels.bytes(),
+            _ => 0,
         });
-        let charged = self.charge(keys.map(Bytes::len).sum()).map_err(Arc::new);
+        let charged = self.charge(bytes.sum()).map_err(Arc::new);
         let (mut found, mut foreign) = (Vec::new(), BTreeSet::new());
         for (index, located) in indexes.into_iter().zip(located) {
             match (
                 charged.clone().and(located),
                 &mut self.awaited[index as usize],
             ) {
-                (Ok(Located::Job(at, origin)), Some((_, key))) => {
-                    *key = origin.key;
+                (Ok(Located::Job(at, origin)), Some((_, labels))) => {
+                    *labels = origin.labels;
                     foreign.extend(origin.is_foreign.then_some(index));
                     found.push((index, at));
                 }

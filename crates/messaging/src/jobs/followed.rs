@@ -4,7 +4,6 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -78,7 +77,7 @@ impl Jobs {
         job.refresh().await?;
         job.check_exists().await?;
         if let Some(watcher) = watcher.filter(|_| !job.is_final()) {
-            let bytes = job.origin.key.as_ref().map_or(0, Bytes::len);
+            let bytes = job.origin.labels.bytes();
             job.wait = Some((watcher, self.waits.take(bytes)?));
         }
         Ok(job)

@@ -10,7 +10,7 @@ use crate::read::RecordCursor;
 use crate::read::sparse::Wanted;
 use crate::{FetchError, GroupError};
 use pilgrimage_api::v1::JobId;
-use pilgrimage_core::record::{RedrivenCopy, StoredRecord, due};
+use pilgrimage_core::record::{Record, RedrivenCopy, StoredRecord, due, task_of};
 use pilgrimage_core::types::{Code, GroupName, Offset, Partition, Timestamp};
 use pilgrimage_engine::queue::Position;
 
@@ -23,10 +23,31 @@ const READ_BYTES: u64 = 64 * 1024;
 const READ_JOBS: usize = 1024;
 const NEAR_OFFSETS: u64 = 32;
 
+/// What every description of a job takes from its record.
+#[derive(Debug, Clone, Default)]
+pub struct JobLabels {
+    pub(super) key: Option<Bytes>,
+    pub(super) task: Option<Box<str>>,
+}
+
+impl JobLabels {
+    /// Copies them, because a slice would keep the record's whole batch.
+    pub fn of(record: &Record) -> Self {
+        Self {
+            key: record.key.as_deref().map(Bytes::copy_from_slice),
+            task: task_of(record).map(Box::from),
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.key.as_ref().map_or(0, Bytes::len) + self.task.as_deref().map_or(0, str::len)
+    }
+}
+
 /// What a job's record tells.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Origin {
-    pub(super) key: Option<Bytes>,
+    pub(super) labels: JobLabels,
     pub(super) due: Option<Timestamp>,
     /// Whether it is a redriven copy that only another queue delivers.
     pub(super) is_foreign: bool,
@@ -36,8 +57,7 @@ impl Origin {
     pub(super) fn of(stored: &StoredRecord) -> Self {
         let headers = stored.record.headers.iter();
         Self {
-            // A slice would keep the whole batch.
-            key: stored.record.key.as_deref().map(Bytes::copy_from_slice),
+            labels: JobLabels::of(&stored.record),
             due: headers
                 .filter_map(|(name, value)| due(name, value, stored.timestamp))
                 .max(),

@@ -30,6 +30,7 @@ pub use error::JobError;
 pub use events::{JobEvent, JobEvents};
 pub use followed::FollowedJob;
 pub use list::JobQuery;
+pub use locate::JobLabels;
 pub(crate) use waits::Waits;
 pub(crate) use watchers::Watchers;
 pub use workers::Failure;

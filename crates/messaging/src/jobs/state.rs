@@ -44,9 +44,10 @@ pub(super) fn describe(
         Status::Ended(Outcome::Excluded) => (MessageState::Excluded, None),
         Status::Forgotten => (MessageState::Unknown, None),
     };
-    let key = ShownKey::new(origin.key.as_deref());
+    let key = ShownKey::new(origin.labels.key.as_deref());
     Job {
         id,
+        task: origin.labels.task.as_deref().map(str::to_owned),
         key: key.text,
         key_base64: key.base64,
         state,

@@ -254,6 +254,7 @@ impl Queues {
         ) {
             self.full.forget(queue);
             self.message_reader.wait_times.forget(queue);
+            self.message_reader.task_metrics.forget(queue);
             Box::pin(self.topics.sqs().clear(queue.as_str())).await?;
         }
         deleted

@@ -8,17 +8,17 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::found_records::Records;
-use super::job_terms::{JobTerms, TakeJobs};
+use super::job_terms::JobTerms;
 use super::read_failures::ReadFailures;
 use super::reminder_topics::ReminderTopics;
 use super::wait_times::due_since;
-use super::{Message, Take, UnreadableDelays, WaitTimes};
+use super::{Message, Take, TaskMetrics, UnreadableDelays, WaitTimes};
 use crate::GroupError;
 use crate::budget::{READ_COPIES, Share};
 use crate::coordinators::Coordinators;
 use crate::coordinators::error::Denial;
 use crate::read::Reader;
-use pilgrimage_core::record::StoredRecord;
+use pilgrimage_core::record::{StoredRecord, task_of};
 use pilgrimage_core::types::{Offset, Partition, TopicId, TopicName};
 use pilgrimage_engine::queue::Refusal;
 use pilgrimage_node::node::Node;
@@ -39,6 +39,8 @@ pub struct MessageReader {
     pub unreadable_delays: UnreadableDelays,
     /// For metrics.
     pub wait_times: WaitTimes,
+    /// For metrics.
+    pub task_metrics: TaskMetrics,
 }
 
 impl MessageReader {
@@ -99,30 +101,24 @@ impl MessageReader {
                 .request_early(&queue, take, early)
                 .await
                 .map(|it| it.0),
-            Some(terms) => {
-                let taken = self
-                    .coordinators
-                    .request(&queue, TakeJobs(take, terms.timeout_ms))
-                    .await;
-                taken.map(|(leases, last)| {
-                    terms.last_attempts = last;
-                    leases
-                })
-            }
+            Some(terms) => self.lock_jobs(take, terms).await,
         };
         let leases = match taken {
             // Reservations are not stored, so a new coordinator does not know this one.
             Err(GroupError::Denied(Denial::Queue(Refusal::ReservationOver))) => Vec::new(),
             taken => taken?,
         };
-        let view = self.node.view();
+        let (view, now) = (self.node.view(), self.node.now());
         let (is_measured, mut due_times) = (queue.subscription().is_none(), Vec::new());
         let messages = leases.into_iter().filter_map(|lease| {
             let place = (lease.topic, lease.partition, lease.offset);
             let topic = view.topic_by_id(lease.topic)?.name.clone();
             let record = records.remove(&place)?;
-            if is_measured && lease.attempt == 1 {
-                due_times.push(due_since(&record, records.append_time(&place)));
+            let is_first = is_measured && lease.attempt == 1;
+            let due = is_first.then(|| due_since(&record, records.append_time(&place)));
+            due_times.extend(due);
+            if let Some(task) = task_of(&record.record).filter(|_| is_measured) {
+                (self.task_metrics).on_delivered((&queue, task), lease.token, due, now);
             }
             Some(Message {
                 topic,
@@ -135,7 +131,7 @@ impl MessageReader {
         });
         let messages = Vec::from_iter(messages);
         if !messages.is_empty() && is_measured {
-            self.wait_times.observe(queue, &due_times, self.node.now());
+            self.wait_times.observe(queue, &due_times, now);
         }
         Ok((messages, share))
     }

@@ -39,6 +39,7 @@ pub(super) mod report;
 pub(super) mod results;
 pub mod routing;
 mod sqs_expiry;
+mod task_metrics;
 pub(super) mod unfinished;
 mod unreadable_delays;
 mod wait_times;
@@ -56,6 +57,7 @@ pub use message_reader::MessageReader;
 pub(crate) use message_reader::TAKE_BYTES;
 pub use pilgrimage_engine::queue::QueueConfig;
 pub use reminder_topics::ReminderTopics;
+pub use task_metrics::{TaskMetrics, TaskTotals};
 pub use unreadable_delays::UnreadableDelays;
 pub use wait_times::WaitTimes;
 
@@ -501,6 +503,7 @@ impl Queues {
                 failures: ReadFailures::default(),
                 unreadable_delays: UnreadableDelays::default(),
                 wait_times: WaitTimes::default(),
+                task_metrics: TaskMetrics::default(),
             },
             reminder_topics,
             full: FullQueues::default(),

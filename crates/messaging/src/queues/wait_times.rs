@@ -11,7 +11,7 @@ use pilgrimage_core::types::{GroupName, Timestamp};
 /// When there are more, the half that has been unused for the longest is dropped.
 const MAX_QUEUES: usize = 2_000;
 /// A queue is dropped after this time without a delivery, because another node may have deleted it.
-const UNUSED_MS: i64 = 24 * 3_600_000;
+pub(super) const UNUSED_MS: i64 = 24 * 3_600_000;
 
 /// When a message fell due. Its own timestamp is the producer's choice, so it counts only without an append time.
 pub(super) fn due_since(stored: &StoredRecord, appended: Option<Timestamp>) -> Timestamp {

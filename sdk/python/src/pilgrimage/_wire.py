@@ -142,7 +142,9 @@ class Acquired(TypedDict):
 
     acknowledged: NotRequired[int]
     acquire_error: NotRequired[str]
+    alone: NotRequired[list[str]]
     cancelled: NotRequired[list[str]]
+    failures: NotRequired[dict[str, int]]
     last_attempts: NotRequired[list[str]]
     lost: NotRequired[list[str]]
     messages: list[Message]
@@ -263,6 +265,7 @@ class Job(TypedDict):
     started_at: NotRequired[int | None]
     state: MessageState
     submitted_at: NotRequired[int | None]
+    task: NotRequired[str | None]
 
 
 class JobList(TypedDict):

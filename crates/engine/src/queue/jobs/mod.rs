@@ -1,8 +1,9 @@
-//! What a queue does for jobs beyond delivering them (PROTOCOL Q31 to Q33, Q37 and Q38).
+//! What a queue does for jobs beyond delivering them (PROTOCOL Q31 to Q33, Q37, Q38 and Q40).
 
 mod history;
 mod interrupt;
 mod last_errors;
+mod marks;
 mod rejections;
 mod search;
 mod snooze;
@@ -13,6 +14,7 @@ pub(crate) use history::History;
 pub use history::{JobTimes, Note, RetriedAs};
 pub(crate) use last_errors::LastErrors;
 pub use last_errors::shorten_stack;
+pub use marks::Marks;
 pub use rejections::Rejection;
 pub use search::{FoundJobs, Phase};
 pub use snooze::Snooze;

@@ -240,6 +240,31 @@ fn the_latest_errors_are_remembered_until_their_jobs_end() {
 }
 
 #[test]
+fn a_job_is_a_suspect_once_its_lock_expires_again_until_it_fails_in_order() {
+    let most = Settings {
+        max_deliveries: 5,
+        ..settings()
+    };
+    let mut bed = Bed::with(most, 1);
+    bed.queue.allow_parking(&budget(1_000, 100));
+    let next = |bed: &mut Bed| {
+        bed.pass(HOUR_MS);
+        let lease = bed.take(1)[0];
+        let marks = bed.queue.marks_of(lease.token);
+        (lease, marks.map(|it| (it.failures, it.is_suspect)))
+    };
+    assert_eq!(next(&mut bed).1, None);
+    assert_eq!(next(&mut bed).1, Some((1, false)));
+    let (lease, marks) = next(&mut bed);
+    assert_eq!(marks, Some((2, true)));
+    bed.snooze(&lease, 0, false).unwrap();
+    let (lease, marks) = next(&mut bed);
+    assert_eq!(marks, Some((2, true)));
+    bed.say(lease.token, release(None)).unwrap();
+    assert_eq!(next(&mut bed).1, Some((3, false)));
+}
+
+#[test]
 fn an_urgent_job_goes_before_the_backlog_of_its_own_key_although_that_fills_the_queue() {
     shrink([("queue_messages", 32), ("scan_messages", 8)]);
     assert_urgent_jobs_go_first(false, 1_000, 100);

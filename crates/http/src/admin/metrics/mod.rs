@@ -4,6 +4,7 @@ mod consumers;
 mod node;
 mod queues;
 mod scrape;
+mod tasks;
 mod topics;
 mod total;
 
@@ -48,6 +49,7 @@ pub(crate) async fn metrics(app: AdmittedApp, caller: Caller) -> impl IntoRespon
     consumers::put_health(&mut scrape, &app, &caller);
     consumers::put_waits(&mut scrape, &app, &caller);
     queues::put_wait_times(&mut scrape, &app, &caller);
+    tasks::put(&mut scrape, &app, &caller);
     let (lags, queues, subscriptions) = tokio::join!(
         timeout(TIMEOUT, app.consumers.known_lags()),
         timeout(TIMEOUT, app.consumers.queues_here()),

@@ -1,6 +1,5 @@
 //! The metrics of queues.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::lock;
@@ -12,7 +11,7 @@ use crate::consume::queues::counts_of;
 use pilgrimage_api::v1::QueueCounts;
 use pilgrimage_broker::ListedQueue;
 use pilgrimage_core::auth::Resource;
-use pilgrimage_core::health::{Durations, QueueMetrics};
+use pilgrimage_core::health::QueueMetrics;
 use pilgrimage_core::telemetry::{
     QUEUE_DIED, QUEUE_FINISHED, QUEUE_HELD_BACK, QUEUE_MESSAGES, QUEUE_OLDEST_DUE,
     QUEUE_PENDING_DEAD_LETTERS, QUEUE_RETRIES, QUEUE_RUN_SECONDS, QUEUE_RUNNABLE,
@@ -22,8 +21,6 @@ use pilgrimage_core::types::{GroupName, Partition, TopicId};
 
 /// The most queues with gauges and counters.
 const QUEUES: usize = 3_333;
-/// The most queues in a histogram, which has about as many series as all of those together.
-const HISTOGRAMS: usize = 100;
 
 /// The dead messages of the queues that have any, including those of topics that they no longer consume.
 #[derive(Default)]
@@ -109,8 +106,8 @@ pub(super) fn put(scrape: &mut Scrape, app: &AdmittedApp, caller: &Caller, queue
 
     let run_times = rows
         .iter()
-        .filter_map(|it| Some((it.name, &it.sample?.totals.running)));
-    put_histograms(scrape, QUEUE_RUN_SECONDS, "queue_run_times", run_times);
+        .filter_map(|it| Some(([it.name], &it.sample?.totals.running)));
+    scrape.put_histograms(QUEUE_RUN_SECONDS, "queue_run_times", run_times);
     let rows = scrape.cap("queues", QUEUES, rows, Row::rank);
     scrape.put(QUEUE_MESSAGES, rows.iter().flat_map(Row::messages));
     scrape.put(QUEUE_DIED, rows.iter().map(|it| ([it.name], it.died)));
@@ -172,22 +169,6 @@ pub(super) fn put_wait_times(scrape: &mut Scrape, app: &AdmittedApp, caller: &Ca
     });
     let all = all
         .iter()
-        .map(|(name, durations)| (name.as_str(), durations));
-    put_histograms(scrape, QUEUE_WAIT_SECONDS, "queue_wait_times", all);
-}
-
-/// A queue's rank changes only when its count doubles, so that equally busy ones do not swap at every scrape.
-fn put_histograms<'a>(
-    scrape: &mut Scrape,
-    metric: &str,
-    kind: &'static str,
-    all: impl Iterator<Item = (&'a str, &'a Durations)>,
-) {
-    let busiest = scrape.cap(kind, HISTOGRAMS, all, |(name, durations)| {
-        (
-            durations.counts.iter().sum::<u64>().checked_ilog2(),
-            Reverse(*name),
-        )
-    });
-    scrape.put_histograms(metric, &busiest);
+        .map(|(name, durations)| ([name.as_str()], durations));
+    scrape.put_histograms(QUEUE_WAIT_SECONDS, "queue_wait_times", all);
 }

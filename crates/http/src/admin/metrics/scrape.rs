@@ -6,6 +6,8 @@ use std::fmt::{Display, Write};
 use pilgrimage_core::health::Durations;
 use pilgrimage_core::telemetry::{METRICS, METRICS_OMITTED};
 
+const HISTOGRAMS: usize = 100;
+
 /// The response to one scrape. Writing to a string cannot fail.
 #[derive(Default)]
 pub(super) struct Scrape {
@@ -50,8 +52,18 @@ impl Scrape {
         }
     }
 
-    /// Writes all series of a histogram with one label.
-    pub(super) fn put_histograms(&mut self, name: &str, series: &[(&str, &Durations)]) {
+    /// Writes the series of a histogram for the 100 busiest objects, since each has about as many as all its other metrics.
+    /// An object's rank changes only when its count doubles, so that equally busy ones do not swap at every scrape.
+    pub(super) fn put_histograms<'a, const N: usize>(
+        &mut self,
+        name: &str,
+        kind: &'static str,
+        all: impl Iterator<Item = ([&'a str; N], &'a Durations)>,
+    ) {
+        let series = self.cap(kind, HISTOGRAMS, all, |(object, durations)| {
+            let count = durations.counts.iter().sum::<u64>();
+            (count.checked_ilog2(), Reverse(*object))
+        });
         let labels = self.describe(name);
         let with_bound = [labels, &["le"]].concat();
         let [bucket, sum, count] = ["bucket", "sum", "count"].map(|it| format!("{name}_{it}"));
@@ -63,10 +75,11 @@ impl Scrape {
             let mut total = 0;
             for (bound, within) in bounds.iter().zip(durations.counts) {
                 total += within;
-                self.line(&bucket, &with_bound, &[object, bound], &total);
+                let values = [&object[..], &[bound.as_str()]].concat();
+                self.line(&bucket, &with_bound, &values, &total);
             }
-            self.line(&sum, labels, &[object], &seconds(durations.sum_ms));
-            self.line(&count, labels, &[object], &total);
+            self.line(&sum, labels, &object, &seconds(durations.sum_ms));
+            self.line(&count, labels, &object, &total);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Lists a queue's jobs by state and by key, the newest first.
+//! Lists a queue's jobs by state, key and task, the newest first.
 //!
 //! Nothing is stored for it: [`search`] goes back through each partition, [`merge`] chooses a page, and this module reads
 //! the chosen jobs in full.
@@ -21,6 +21,7 @@ use super::{FollowedJob, JobError, Jobs, Origin, results_topic, state};
 use crate::GroupError;
 use crate::dead_letters::of_key::Depth;
 use pilgrimage_api::v1::{Job, JobFilter, JobId, JobList, MessageState};
+use pilgrimage_core::record::{Record, task_of};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Offset, Timestamp, TopicName};
 use pilgrimage_engine::queue::{Phase, Position, Settings, Status};
@@ -37,9 +38,16 @@ const CONCURRENT_READS: usize = 4;
 pub struct JobQuery {
     pub states: Vec<JobFilter>,
     pub key: Option<Bytes>,
+    pub task: Option<String>,
     pub page_token: Option<String>,
     pub limit: usize,
     pub sees_errors: bool,
+}
+
+impl JobQuery {
+    fn wants_task_of(&self, record: &Record) -> bool {
+        self.task.is_none() || self.task.as_deref() == task_of(record)
+    }
 }
 
 struct SearchedTopic {
@@ -60,6 +68,7 @@ struct Listing<'a> {
 
 fn bytes_of(job: &Job) -> usize {
     let texts = [
+        &job.task,
         &job.key,
         &job.key_base64,
         &job.last_error,
@@ -214,7 +223,7 @@ impl Listing<'_> {
             return Ok(None);
         };
         let origin = Origin::for_queue(self.queue, at, &stored);
-        if origin.is_foreign {
+        if origin.is_foreign || !self.query.wants_task_of(&stored.record) {
             return Ok(None);
         }
         let id = JobId::new(

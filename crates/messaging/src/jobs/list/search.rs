@@ -234,7 +234,8 @@ impl Listing<'_> {
                 };
                 let is_wanted = status
                     .phase()
-                    .is_some_and(|it| passes(&self.query.states, it, due, now));
+                    .is_some_and(|it| passes(&self.query.states, it, due, now))
+                    && self.query.wants_task_of(&records[index].record);
                 cursor.found.push_front(Candidate {
                     offset,
                     time: records[index].timestamp,

@@ -36,6 +36,9 @@ pub(crate) struct NewResult {
     /// The job's record.
     pub(crate) at: Position,
     pub(crate) key: ShownKey,
+    /// For the metrics of the node that has got the result.
+    #[serde(skip)]
+    pub(crate) task: Option<Box<str>>,
     pub(crate) token: Token,
     /// JSON.
     pub(crate) value: Arc<str>,

@@ -90,6 +90,7 @@ impl Worker {
                 id: job.id.clone(),
                 at: job.at,
                 key: Default::default(),
+                task: None,
                 token: lease.token,
                 value: value.into(),
                 error: None,
