@@ -238,6 +238,10 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
         .on(on(Alter, On::Any), routes!(schedules::pause_schedule))
         .on(on(Alter, On::Any), routes!(schedules::resume_schedule))
         .on(on(Alter, On::Any), routes!(schedules::run_schedule))
+        .on(
+            on(Read, On::Group),
+            routes!(schedules::declare_task_schedules),
+        )
         .on_list(on(Describe, On::Any), routes!(sources::list_sources))
         .on(on(Create, On::Any), routes!(sources::put_source))
         .on(on(Describe, On::Any), routes!(sources::get_source))
@@ -419,7 +423,7 @@ mod tests {
         let committed = std::fs::read(&path).unwrap_or_default();
         assert!(
             committed == described.as_bytes(),
-            "openapi/openapi.json differs from the code; write it anew with: UPDATE=1 cargo test --lib openapi"
+            "openapi/openapi.json differs from the code; regenerate it with: UPDATE=1 cargo test --lib openapi"
         );
     }
 

@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use super::auth::caller::Caller;
 use super::consume::groups::PageParams;
 use super::error::ApiError;
-use super::extract::{Params, json_body, path_param};
+use super::extract::{Group, Json, Params, json_body, path_param};
 use super::produce::headers::trace;
 use super::produce::idempotency::{once, put_replayed};
 use super::produce::publish::position;
@@ -16,7 +16,8 @@ use crate::AdmittedApp;
 use crate::codec::settings;
 use crate::dry_run::{PreviewParams, Step};
 use pilgrimage_api::v1::{
-    DryRunAction, Position, Problem, Schedule, ScheduleList, ScheduleSettings,
+    DryRunAction, Position, Problem, Schedule, ScheduleList, ScheduleSettings, SchedulesDeclared,
+    TaskSchedules,
 };
 use pilgrimage_broker::Once;
 use pilgrimage_core::types::{Code, GroupName, InvalidName};
@@ -68,6 +69,29 @@ pub(super) async fn put_schedule(
         false => StatusCode::OK,
     };
     Ok((status, axum::Json(schedule)))
+}
+
+/// Declares the schedules of an app's tasks, as each of its workers does for as long as it runs.
+///
+/// Each becomes the schedule `QUEUE.cron.TASK`, and needs the rights of creating that. While releases differ, the app has
+/// the schedules of all, with the settings of the one that appeared last. A schedule is deleted by a declaration that
+/// finds that none has had it for a minute. From cluster level 10.
+#[utoipa::path(put, path = "/v1/queues/{group}/task-schedules", tag = "Schedules",
+    params(("group" = String, Path, description = "Name of the app's own queue, which need not exist")),
+    request_body = TaskSchedules,
+    responses(
+        (status = 200, body = SchedulesDeclared),
+        (status = 400, description = "A name or a timing is not valid", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The cluster's upgrade is not finalized", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(super) async fn declare_task_schedules(
+    app: AdmittedApp,
+    Group(queue): Group,
+    caller: Caller,
+    Json(own): Json<TaskSchedules>,
+) -> Result<axum::Json<SchedulesDeclared>, ApiError> {
+    let schedules = app.schedules.as_user(caller.user());
+    Ok(axum::Json(schedules.declare(&queue, &own.schedules).await?))
 }
 
 /// Describes a schedule: its settings, its next and last times, and why it cannot write.

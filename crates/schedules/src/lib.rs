@@ -6,6 +6,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod check;
+mod declarations;
 mod earlier;
 mod needs;
 mod operations;
@@ -17,10 +18,12 @@ mod timers;
 mod timetable;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use arc_swap::ArcSwap;
 
+use self::declarations::Declarations;
 pub use self::operations::UserSchedules;
 use self::store::Definition;
 pub use self::timers::run;
@@ -53,6 +56,9 @@ pub struct Schedules {
     failing: ArcSwap<Vec<GroupName>>,
     /// Those whose next write would fail.
     blocked: ArcSwap<Vec<GroupName>>,
+    /// Those of the apps whose queues are coordinated here.
+    declarations: Mutex<Declarations>,
+    started_at: Instant,
 }
 
 impl Schedules {
@@ -73,6 +79,8 @@ impl Schedules {
             definitions: Definitions::new(node),
             failing: ArcSwap::default(),
             blocked: ArcSwap::default(),
+            declarations: Mutex::default(),
+            started_at: Instant::now(),
         })
     }
 

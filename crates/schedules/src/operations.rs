@@ -1,6 +1,7 @@
 //! What callers do with schedules.
 
 mod dry_run;
+pub(crate) mod tasks;
 
 use std::time::Duration;
 

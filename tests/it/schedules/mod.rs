@@ -4,6 +4,7 @@ mod access;
 mod changes;
 mod interfaces;
 mod outages;
+mod tasks;
 
 use serde_json::{Value, json};
 

@@ -173,3 +173,36 @@ pub struct ScheduleList {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_page_token: Option<String>,
 }
+
+/// The schedule of a task.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct TaskSchedule {
+    /// The task's name. Its jobs have the value `{}`.
+    pub task: String,
+    /// As that of any schedule.
+    pub cron: String,
+    /// The IANA time zone of `cron`; by default `UTC`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timezone: Option<String>,
+    /// The topic that gets its jobs; by default that of the queue's name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+}
+
+/// All schedules that one release of an app has.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct TaskSchedules {
+    /// Up to 1,000, each of another task.
+    pub schedules: Vec<TaskSchedule>,
+}
+
+/// The response to a declaration of schedules.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct SchedulesDeclared {
+    /// After how many milliseconds the worker declares them again. They last three times as long.
+    pub renew_ms: u64,
+}

@@ -134,6 +134,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("PUT /v1/queues/{group}/offsets", &["alter group", "read topic"], OK),
 
     // What a page's token and `last_error` need is tested in `jobs`.
+    ("PUT /v1/queues/{group}/task-schedules", &["read group"], OK),
     ("GET /v1/queues/{group}/jobs", &["describe group", "read topic"], OK),
     // The rights to follow jobs are tested in `job_requests`.
     ("POST /v1/queues/{group}/jobs", &["write topic"], OK),
@@ -391,6 +392,7 @@ fn body(route: &str) -> Value {
         _ if template.contains("/dead-letters/") => {
             json!({"letters": [{"partition": 0, "offset": 0}]})
         }
+        (_, "task-schedules") => json!({"schedules": []}),
         (_, "mirror") => json!({"origin": {"cluster_id": "kafka"}}),
         (_, "groups") => json!({"group": "billing", "offsets": []}),
         (_, "replay") => json!({"since": "earliest"}),
