@@ -13,9 +13,10 @@ import { MISSED, scheduleDialog } from "./schedule_form.js";
 import { stateOf, timingOf, when } from "./schedules.js";
 import { facts } from "./settings.js";
 
-/** The names of the schedules that task workers declare. */
-const DECLARED_NAME = /^.+\.cron\..+$/;
 const DECLARED = "A worker declares this schedule for its task. To stop it, pause it: if you delete it, the worker creates it again.";
+
+/** @type {(name: string, record?: string) => boolean} A user may choose such a name too, so a visible record must name the task. */
+const isDeclared = (name, record) => (record === undefined ? name.includes(".cron.") : name.endsWith(`.cron.${JSON.parse(record).headers?.task}`));
 
 /**
  * Fills the page of the schedule `name`.
@@ -28,8 +29,8 @@ export function schedule(root, signal, name) {
   const health = findingsList({ quiet: true });
   const [next, last, written, skipped] = ["Next", "Last", "Written", "Skipped"].map((label) => tile(label));
   const settings = h("div", {});
-  const isDeclared = DECLARED_NAME.test(name);
-  const intro = isDeclared ? DECLARED : "It writes no more records. Its topic is kept.";
+  const declared = h("p", { class: "hint declared" }, DECLARED);
+  const intro = () => (declared.hidden ? "It writes no more records. Its topic is kept." : DECLARED);
 
   const post = (/** @type {string} */ route) => json("POST", `${path}/${route}`);
   const { pause, resume, action, outcome } = pageActions(post, () => load());
@@ -39,7 +40,7 @@ export function schedule(root, signal, name) {
     icon: "trash",
     kind: "quiet-danger",
     title: "Delete this schedule",
-    onclick: () => deletionDialog({ noun: "schedule", name, intro, remove: () => json("DELETE", path) }),
+    onclick: () => deletionDialog({ noun: "schedule", name, intro: intro(), remove: () => json("DELETE", path) }),
   });
 
   /**
@@ -53,6 +54,7 @@ export function schedule(root, signal, name) {
     change.hidden = !one.may_change || record === undefined;
     change.onclick = () => scheduleDialog(load, one, record);
     remove.hidden = !one.may_delete;
+    declared.hidden = !isDeclared(name, record);
     next.set(when(one.next_time), "in your time zone");
     last.set(when(one.last_time), "due time of the last record");
     written.set(one.written === undefined ? "?" : amount(one.written), "due times with a record");
@@ -76,8 +78,7 @@ export function schedule(root, signal, name) {
     stateOf,
     buttons: [pause, resume, run, remove],
     body: h("div", {},
-      outcome, health.element,
-      isDeclared && h("p", { class: "hint declared" }, DECLARED),
+      outcome, health.element, declared,
       h("dl", { class: "tiles" }, [next, last, written, skipped].map((one) => one.element)),
       h("section", { class: "card section" }, h("div", { class: "card-head" }, h("h2", {}, "Settings"), change), settings)),
     async load(/** @type {import("./health.js").Health | undefined} */ report) {

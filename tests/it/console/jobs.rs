@@ -228,8 +228,9 @@ async fn jobs_are_found_by_state_task_and_key_and_retried_and_their_texts_stay_t
     browser
         .open(&format!("{}/#/schedules/ai.cron.mail", node.url()))
         .await;
-    browser.find(".tiles", None).await;
-    says(&browser, ".declared", "A worker declares this schedule").await;
+    browser.find(".declared", None).await;
+    browser.click(".page-head button", Some("Delete")).await;
+    says(&browser, ".dialog-intro", "A worker declares this schedule").await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }
 
