@@ -38,7 +38,7 @@ def test_a_loop_that_hangs_gives_back_its_jobs_and_takes_none_until_it_runs_agai
     with running(work, handle, concurrency=3, timeout="1h"):
         try:
             ids.remove(wait_until(lambda: began)[0])
-            wait_until(lambda: [jobs.get(id).state for id in [*began, *ids]] == ["dead", "retrying", "retrying"])
+            wait_until(lambda: [jobs.get(id).state for id in [*began, *ids]] == ["in_flight", "retrying", "retrying"])
             ids.append(jobs.submit("later"))
             taken = []
             wait_until(lambda: taken.extend(queue.acquire(limit=3)) or len(taken) == 3)
@@ -47,6 +47,7 @@ def test_a_loop_that_hangs_gives_back_its_jobs_and_takes_none_until_it_runs_agai
         finally:
             may_end.set()
         assert [jobs.get(id, wait=TIMEOUT).state for id in ids] == ["done"] * 3
+        assert jobs.get(began[0], wait=TIMEOUT).state == "dead"
     assert sorted(began[1:]) == sorted(ids)
 
 

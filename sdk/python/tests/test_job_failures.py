@@ -84,8 +84,9 @@ def test_the_timeout_of_a_thread_that_hangs_is_logged_in_its_scope_with_its_stac
 
     id = jobs.submit("job", key="ada")
     with running(jobs.work, hangs_here, around=lambda _: sentry_sdk.isolation_scope(), timeout="1h"):
-        stack = wait_until(lambda: sentry and jobs.get(id).stack)
+        wait_until(lambda: sentry)
         may_end.set()
+        stack = wait_until(lambda: jobs.get(id).stack)
     assert "in hangs_here" in stack and [event["user"] for event, _ in sentry] == [{"id": "ada"}]
 
 

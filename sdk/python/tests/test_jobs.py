@@ -251,9 +251,10 @@ def test_a_thread_that_hangs_loses_its_place_to_the_next_job(client, name, work)
     hung, sound = jobs.submit("hang", key="k"), jobs.submit("go", key="k")
     with running(work, lambda job: job.value == "go" or may_end.wait(2 * TIMEOUT), timeout=1):
         try:
-            assert (ended(jobs, hung)[0], ended(jobs, sound)[0]) == ("dead", "done")
+            assert (ended(jobs, sound)[0], jobs.get(hung).state) == ("done", "in_flight")
         finally:
             may_end.set()
+        assert ended(jobs, hung)[0] == "dead"
 
 
 def test_close_waits_for_the_grace_and_gives_up_a_thread_that_does_not_stop(node, client, name):

@@ -110,7 +110,7 @@ class Runner(ABC):
                 self.exit_with(error)
             raise _failure(error) from error
 
-    async def _run_handler(self, record: Record, ended: Ended) -> None:
+    async def run_handler(self, record: Record, ended: Ended) -> None:
         try:
             await self.call(record)
         except Exception as error:
@@ -296,7 +296,7 @@ class TaskRunner(Runner):
                 else:
                     ended(_failure(asyncio.CancelledError()))
 
-        task = self._loop.create_task(self._run_handler(record, report))
+        task = self._loop.create_task(self.run_handler(record, report))
         self._tasks.add(task)
         task.add_done_callback(done)
 
@@ -366,7 +366,7 @@ class ThreadRunner(Runner):
 
     def start(self, record: Record, ended: Ended) -> None:
         assert self._threads is not None
-        self._threads.submit(lambda: finish(self._run_handler(record, ended)))
+        self._threads.submit(lambda: finish(self.run_handler(record, ended)))
 
     def wait_until_responsive(self) -> None:
         """Each handler has a thread to itself."""

@@ -80,6 +80,10 @@ class Attempt:
         self._thread, self._has_failure = 0, False
         self._pending: object = None
 
+    def __str__(self) -> str:
+        """For log lines. Any producer can write the header, so a name that no task can have is left out."""
+        return f"job {self.id} (task {self.task})" if self.task and len(self.task) <= 128 and self.task.isprintable() else f"job {self.id}"
+
     def job(self) -> "RunningJob":
         message = decode_message(self.delivery)
         return RunningJob(
@@ -150,6 +154,10 @@ class Attempt:
     def must_wait(self, limit: int) -> bool:
         self._check()
         return self._bytes >= limit
+
+    def wait_for_room(self, limit: int = _BUFFER_BYTES) -> None:
+        while self.must_wait(limit):
+            time.sleep(_FULL_POLL_INTERVAL)
 
     def take(self) -> list[bytes] | None:
         """The next batch of progress. It is empty once the handler has ended and all is sent, and `None` while more may follow."""
@@ -231,6 +239,5 @@ class RunningJob(Message):
         """
         self._attempt.add(output_json(value))
         # The second limit bounds a coroutine that does not await.
-        while self._attempt.must_wait(4 * _BUFFER_BYTES if _is_on_loop() else _BUFFER_BYTES):
-            time.sleep(_FULL_POLL_INTERVAL)
+        self._attempt.wait_for_room(4 * _BUFFER_BYTES if _is_on_loop() else _BUFFER_BYTES)
         return _Room(self._attempt)

@@ -75,6 +75,16 @@ class Standby:
         return {"urls": urls, "headers": headers, "trust": _trust(options["verify"]) if is_secure else None}
 
 
+class NoStandby(Standby):
+    """For a worker that runs no handler in its own process."""
+
+    def hold(self, durations: Mapping[str, float], since: float) -> None:
+        pass
+
+    def drop(self, tokens: Iterable[str]) -> None:
+        pass
+
+
 class _Process:
     """The standby process. All workers share it, from their first message until the last of them ends."""
 

@@ -2,16 +2,22 @@
 
 import inspect
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import NamedTuple, TypedDict, Unpack, cast
 
+from ._child import run_child
+from ._fork_server import ForkServer
 from ._handlers import Runner, Stop, TaskRunner, ThreadRunner, check_handler
 from ._job_handler import Around, adapted
 from ._job_policy import Policy
 from ._job_worker import GRACE, JobWorker
+from ._process_worker import Processes, ProcessWorker
 from ._running_job import RunningJob
 from ._time import Duration
 from ._transport import Transport, path
 from ._worker import Declare, WorkerGroup
+
+_MAX_PROCESSES = 256
 
 Handler = Callable[[RunningJob], object]
 
@@ -46,14 +52,16 @@ class WorkOptions(TypedDict, total=False):
 
 def work(transport: Transport, assignments: Sequence[Assignment], declare: Declare | None = None, **options: Unpack[WorkOptions]) -> None:
     """Blocks until the workers have stopped."""
-    runner = ThreadRunner(transport, _handler(assignments, options), options.get("stop"))
-    runner.run(_group(runner, assignments, declare, options).run)
+    handler = _handler(assignments, options)
+    runner = ThreadRunner(transport, handler, options.get("stop"))
+    runner.run(_group(runner, handler, assignments, declare, options).run)
 
 
 async def work_async(transport: Transport, assignments: Sequence[Assignment], declare: Declare | None = None, **options: Unpack[WorkOptions]) -> None:
     """Unless all handlers are coroutine functions, each is called in a thread, and what it returns is awaited on the caller's loop."""
-    runner = TaskRunner(transport, _handler(assignments, options), options.get("stop"))
-    await runner.run(_group(runner, assignments, declare, options).run)
+    handler = _handler(assignments, options)
+    runner = TaskRunner(transport, handler, options.get("stop"))
+    await runner.run(_group(runner, handler, assignments, declare, options).run)
 
 
 def _handler(assignments: Sequence[Assignment], options: WorkOptions) -> Handler:
@@ -70,9 +78,33 @@ def _handler(assignments: Sequence[Assignment], options: WorkOptions) -> Handler
     return adapted(call_async if all(map(inspect.iscoroutinefunction, handlers.values())) else call, options.get("around"))
 
 
-def _group(runner: Runner, assignments: Sequence[Assignment], declare: Declare | None, options: WorkOptions) -> WorkerGroup:
+def _check(options: WorkOptions) -> None:
     if unknown := options.keys() - WorkOptions.__optional_keys__:
         raise TypeError(f"unexpected keyword argument {min(unknown)!r}")
-    concurrency, lock, grace = options.get("concurrency", 1), options.get("lock"), options.get("grace", GRACE)
-    workers = [JobWorker(path("queues", it.queue), runner, 1 if it.is_serial else concurrency, it.decode, lock, it.policy, grace) for it in assignments]
-    return WorkerGroup(runner, workers, declare)
+    processes, max_jobs = options.get("processes"), options.get("max_jobs_per_process")
+    if processes is not None and (type(processes) is not int or not 1 <= processes <= _MAX_PROCESSES):
+        raise ValueError(f"processes must be between 1 and {_MAX_PROCESSES}, not {processes!r}")
+    if processes is not None and options.get("concurrency", 1) != 1:
+        raise ValueError("pass either concurrency or processes, because each process runs one job at a time")
+    if max_jobs is not None and (type(max_jobs) is not int or max_jobs < 1):
+        raise ValueError(f"max_jobs_per_process must be at least 1, not {max_jobs!r}")
+    if max_jobs is not None and processes is None:
+        raise ValueError("max_jobs_per_process needs processes")
+
+
+def _group(runner: Runner, handler: Handler, assignments: Sequence[Assignment], declare: Declare | None, options: WorkOptions) -> WorkerGroup:
+    _check(options)
+    processes, lock, grace = options.get("processes"), options.get("lock"), options.get("grace", GRACE)
+    server = None if processes is None else ForkServer(partial(run_child, runner.transport, handler))
+
+    def worker(queue: str, _: Handler, policy: Policy, is_serial: bool, decode: bool) -> JobWorker:
+        route, places = path("queues", queue), 1 if is_serial else processes or options.get("concurrency", 1)
+        if server is None:
+            return JobWorker(route, runner, places, decode, lock, policy, grace)
+        return ProcessWorker(route, runner, Processes(server, places, options.get("max_jobs_per_process")), decode, lock, policy, grace)
+
+    workers = [worker(*assignment) for assignment in assignments]
+    if server is None:
+        return WorkerGroup(runner, workers, declare)
+    server.start()
+    return WorkerGroup(runner, workers, declare, server.close)

@@ -343,10 +343,10 @@ class Worker:
 
 
 class WorkerGroup:
-    """Workers that share a runner, and therefore stop together."""
+    """Workers that share a runner, and therefore stop together. `close` is called when all have ended."""
 
-    def __init__(self, runner: Runner, workers: Sequence[Worker], declare: Declare | None = None) -> None:
-        self._runner, self._workers, self._declare = runner, workers, declare
+    def __init__(self, runner: Runner, workers: Sequence[Worker], declare: Declare | None = None, close: Callable[[], None] = lambda: None) -> None:
+        self._runner, self._workers, self._declare, self._close = runner, workers, declare, close
         self._deadline = math.inf
 
     async def run(self) -> None:
@@ -391,6 +391,7 @@ class WorkerGroup:
             first._stop_on_error(first._serve)
         for worker in serving:
             worker.exception()
+        first._stop_on_error(self._close)
         self._runner.drained()
 
     def _keep_declaring(self, declare: Declare, interval: float) -> None:
