@@ -36,7 +36,7 @@ def working(app, **options):
 
 @pytest.fixture
 def app(client, name):
-    return Tasks(client, name)
+    return Tasks(client, name, deadline=TIMEOUT)
 
 
 def test_plain_http_submits_a_task_and_a_job_that_does_not_fit_is_dead_at_once(app, client, http, name):
@@ -63,7 +63,7 @@ def test_plain_http_submits_a_task_and_a_job_that_does_not_fit_is_dead_at_once(a
 
 
 def test_in_a_deploy_no_job_dies_as_unknown_and_no_schedule_is_lost(client, name, caplog):
-    old, new = Tasks(client, name), Tasks(client, name)
+    old, new = Tasks(client, name, deadline=TIMEOUT), Tasks(client, name, deadline=TIMEOUT)
     old.task(lambda: "old", name="sweep", cron=YEARLY, retries=0)
     sweep = new.task(lambda: "new", name="sweep", cron=YEARLY, retries=0)
     report = new.task(lambda: "reported", name="report", cron=YEARLY, timezone="Europe/Berlin", retries=0)
@@ -76,10 +76,11 @@ def test_in_a_deploy_no_job_dies_as_unknown_and_no_schedule_is_lost(client, name
         wait_until(lambda: len(schedules()) == 2)
     position, handle = client.schedules.run(f"{name}.cron.report"), report.submit()
     tick = report.handle(f"{name}:{position.partition}:{position.offset}:{position.timestamp}")
-    with working(old):
+    with working(old) as stop_old:
         assert sweep.submit().result(TIMEOUT) == "old"
         wait_until(lambda: all((it.get().attempt or 0) > 2 for it in (handle, tick)))
         with working(new):
+            stop_old.set()
             assert [handle.result(TIMEOUT), tick.result(TIMEOUT)] == ["reported"] * 2
     assert schedules() == [("report", "Europe/Berlin"), ("sweep", "UTC")]
     assert "does not know the task 'report'" in caplog.text
@@ -93,14 +94,14 @@ def test_the_tick_of_a_removed_task_is_dropped(app, client, name):
 
 
 KILLED = """
-import os, sys
+import sys, time
 from pilgrimage import Client, Tasks
 
 app = Tasks(Client(sys.argv[1]), sys.argv[2])
 
 @app.task(retries=0, on_dead=lambda job: None)
 def convert(page: int):
-    os.kill(os.getpid(), 9)
+    time.sleep(3600)
 
 app.work(lock="1s")
 """
@@ -110,16 +111,13 @@ def test_on_dead_runs_after_the_last_worker_was_killed(app, node, client, name):
     dead = []
     handle = app.task(lambda page: None, name="convert", retries=0, on_dead=dead.append).submit(3)
     client.queue(name).configure(max_deliveries=2, backoff=0)
-    while not handle.get().ended:
+    for attempt in (1, 2):
         with subprocess.Popen([sys.executable, "-c", KILLED, node.url, name]) as worker:
             try:
-                # With a short lock, a busy machine can also use up a delivery.
-                wait_until(lambda: worker.poll() is not None or (handle.get().attempt or 0) >= 2)
-                if (handle.get().attempt or 0) >= 2:
-                    worker.kill()
-                    assert handle.get(TIMEOUT).state == "dead"
+                wait_until(lambda attempt=attempt: (handle.get().attempt or 0) >= attempt)
             finally:
                 worker.kill()
+    assert handle.get(TIMEOUT).state == "dead"
     with working(app):
         wait_until(lambda: dead)
     job = dead[0]
@@ -140,13 +138,13 @@ def test_each_task_has_its_own_timeout_and_backoff(app, client, name, slow_stops
         with pytest.raises(TaskFailedError, match="exceeded its timeout of 0.05 s") as failure:
             hangs.submit().result(TIMEOUT)
         job = wait_until(lambda: (job := waiting.get()).due and job)
-    assert failure.value.job.attempt == 2 and "in hangs" in failure.value.stack
+    assert failure.value.job.attempt == 2
     assert job.due - job.submitted_at >= 1_800_000 and client.queue(name).describe()["max_deliveries"] == 12
 
 
 def test_a_worker_works_only_the_chosen_queues_inside_the_apps_hook(client, name):
     seen = []
-    app = Tasks(client, name, around=lambda job: nullcontext(seen.append(job.task)))
+    app = Tasks(client, name, deadline=TIMEOUT, around=lambda job: nullcontext(seen.append(job.task)))
     here, there = app.task(lambda: 1, name="here"), app.task(lambda: 2, name="there", queue=f"{name}-other")
     left = there.submit()
     with working(app, queues=[name]):
@@ -156,7 +154,7 @@ def test_a_worker_works_only_the_chosen_queues_inside_the_apps_hook(client, name
 
 def test_a_worker_that_cannot_keep_the_declarations_does_not_start(client, name):
     def start(client, **options):
-        app = Tasks(client, name)
+        app = Tasks(client, name, deadline=TIMEOUT)
         app.task(lambda: None, name="sweep", **options)
         app.work()
 

@@ -92,7 +92,7 @@ class Shop:
 @pytest.fixture(scope="module", params=["Tasks in memory", "Tasks on a node", "AsyncTasks in memory", "AsyncTasks on a node"])
 def shop(request, node):
     client = (AsyncClient if "Async" in request.param else Client)(node.url)
-    shop = Shop((AsyncTasks if "Async" in request.param else Tasks)(client, uuid.uuid4().hex))
+    shop = Shop((AsyncTasks if "Async" in request.param else Tasks)(client, uuid.uuid4().hex, deadline=TIMEOUT))
     if "memory" in request.param:
         done(client.close())
         with shop.app.testing() as shop.jobs:
