@@ -5,10 +5,10 @@ use std::process::{Command, Stdio};
 
 use crate::support::BINARY;
 
-#[test]
-fn the_app_gets_through_deploys_a_cancellation_and_a_killed_node() {
+/// Runs Python in the folder of an example, with the packages that it pins.
+pub(super) fn run_python(example: &str, arguments: &[&str]) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let example = root.join("examples/jobs");
+    let example = root.join("examples").join(example);
     let installed = Command::new(root.join(".ci/install-tools"))
         .arg(&example)
         .stderr(Stdio::inherit())
@@ -17,7 +17,7 @@ fn the_app_gets_through_deploys_a_cancellation_and_a_killed_node() {
     assert!(installed.status.success());
     let tools = String::from_utf8(installed.stdout).unwrap();
     let status = Command::new(Path::new(tools.trim()).join("venv/bin/python"))
-        .args(["-m", "pytest", "--quiet", "-p", "no:cacheprovider"])
+        .args(arguments)
         .current_dir(&example)
         .env("PILGRIMAGE_BINARY", BINARY)
         .env("PYTHONPATH", root.join("sdk/python/src"))
@@ -25,4 +25,10 @@ fn the_app_gets_through_deploys_a_cancellation_and_a_killed_node() {
         .env("no_proxy", "*")
         .status();
     assert!(status.unwrap().success());
+}
+
+#[test]
+fn the_app_gets_through_deploys_a_cancellation_and_a_killed_node() {
+    let pytest = ["-m", "pytest", "--quiet", "-p", "no:cacheprovider"];
+    run_python("jobs", &pytest);
 }

@@ -9,5 +9,6 @@ mod providers;
 mod python;
 mod shared_requests;
 mod sharing;
+mod tasks_examples;
 mod third_party;
 mod typescript;

@@ -1,0 +1,40 @@
+//! The apps of src/docs/tasks.md and the support for Django work with real nodes.
+
+use std::path::Path;
+use std::process::Command;
+
+use super::jobs_example::run_python;
+use crate::support::BINARY;
+
+fn run(script: &str, arguments: &[&str]) {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let mut command = Command::new(root.join(script));
+    let status = command.arg(BINARY).args(arguments).status();
+    assert!(status.unwrap().success());
+}
+
+#[test]
+fn the_django_app_passes_its_tests() {
+    run_python("django", &["manage.py", "test"]);
+}
+
+#[test]
+fn the_express_app_passes_its_tests() {
+    run("examples/express/test", &[]);
+}
+
+#[test]
+fn a_task_that_one_language_submits_runs_in_the_other() {
+    run("tests/both_languages/run", &[]);
+}
+
+#[test]
+fn django_needs_only_settings() {
+    run("tests/django/run", &[]);
+}
+
+#[test]
+#[ignore = "soak: installs PostgreSQL, and restarts it ten times"]
+fn django_workers_outlast_restarts_of_their_database() {
+    run("tests/django/run", &["restarts"]);
+}
