@@ -101,6 +101,8 @@ export function withNeededVersion(error: PilgrimageError, advice = ""): Pilgrima
 
 export const lockLost = (message: string): PilgrimageError => new PilgrimageError(message, { code: "lock_lost", outcome: "refused", retryable: false });
 
+export const timeoutError = (timeout: number): Error => Object.assign(new Error(`the job ran longer than its timeout of ${timeout} ms`), { name: "TimeoutError" });
+
 function classOf(status: number): typeof PilgrimageError {
   if (status === 401 || status === 403) return AuthError;
   if (status === 404) return NotFoundError;

@@ -70,7 +70,7 @@ export function jobInfo<Result, Progress>(job: wire.Job, enumerable = false): Jo
     lastError: job.last_error ?? undefined,
   };
   const details: JobDetails = {
-    task: (job as { task?: string | null }).task ?? undefined,
+    task: job.task ?? undefined,
     input: job.input_base64 == null ? job.input : fromBase64(job.input_base64),
     submittedAt: job.submitted_at ?? undefined,
     startedAt: job.started_at ?? undefined,

@@ -1,9 +1,10 @@
 // A declared task, through which its jobs are submitted.
 
 import { checkIterable } from "./job_bulk.js";
+import { checkedId } from "./job_info.js";
 import type { SubmitOptions } from "./jobs.js";
 import { onlyOptions } from "./options.js";
-import { type JobStore, TaskHandle } from "./task_handle.js";
+import { jobNotFound, type JobStore, TaskHandle } from "./task_handle.js";
 import type { TaskRules } from "./task_rules.js";
 import { isPending } from "./task_values.js";
 
@@ -69,9 +70,13 @@ export class Task<Input = unknown, Result = unknown> {
     }
   }
 
-  /** The handle of a job that was submitted earlier. It makes no request. */
+  /** The handle of a job that was submitted earlier. It makes no request. Ids often come from URLs, so a text that is no id gets a `NotFoundError`, as an unknown id does later. */
   handle(id: string): TaskHandle<Result> {
-    return new TaskHandle(this.#store(), this.name, id);
+    try {
+      return new TaskHandle(this.#store(), this.name, checkedId(id));
+    } catch (error) {
+      throw typeof id === "string" ? jobNotFound((error as Error).message) : error;
+    }
   }
 
   async *#encodeEach(all: Iterable<Input> | AsyncIterable<Input>): AsyncGenerator<unknown, void> {

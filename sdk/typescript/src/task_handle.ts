@@ -1,7 +1,7 @@
 // The job of a task, as its caller follows it.
 
 import { NotFoundError, shareClasses } from "./errors.js";
-import { checkedId, type JobInfo, type JobState } from "./job_info.js";
+import type { JobInfo, JobState } from "./job_info.js";
 import type { EventsUrlOptions, GetJobOptions, Jobs } from "./jobs.js";
 import { onlyOptions } from "./options.js";
 
@@ -39,6 +39,8 @@ export class TaskPendingError extends TaskError {
 
 shareClasses({ TaskError, TaskFailedError, TaskPendingError });
 
+export const jobNotFound = (message: string): NotFoundError => new NotFoundError(message, { code: "record_not_found", status: 404, outcome: "refused", retryable: false });
+
 export class TaskHandle<Result = unknown> {
   /** Keep it to get this handle again from `task.handle(id)`. */
   readonly id: string;
@@ -47,7 +49,7 @@ export class TaskHandle<Result = unknown> {
 
   /** @internal */
   constructor(jobs: JobStore, task: string, id: string) {
-    this.id = checkedId(id);
+    this.id = id;
     this.#jobs = jobs;
     this.#task = task;
   }
@@ -57,7 +59,7 @@ export class TaskHandle<Result = unknown> {
     const job = await this.#jobs.get<Result, Progress>(this.id, options);
     // The node cannot name the task once retention has deleted the job's record.
     if ((job.task ?? this.#task) === this.#task) return job;
-    throw new NotFoundError(`the job ${this.id} is not one of the task ${this.#task}`, { code: "record_not_found", outcome: "refused", retryable: false });
+    throw jobNotFound(`the job ${this.id} is not one of the task ${this.#task}`);
   }
 
   /** What the handler has returned. Throws a `TaskFailedError` if the job has ended without that, and a `TaskPendingError` if it outlasts `wait` (default: 0). */

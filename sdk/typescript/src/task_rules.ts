@@ -60,7 +60,7 @@ const OPTIONS = ["retries", "backoff", "maxBackoff", "jitter", "timeout", "queue
 const RETRIES_MAX = 998;
 const BACKOFF_MAX = 7 * 864e5;
 /** After this many, the node counts each snooze as a delivery. */
-export const SNOOZES_MAX = 1000;
+const SNOOZES_MAX = 1000;
 const UNKNOWN_STEP = 500;
 const UNKNOWN_DELAY_MAX = 300_000;
 

@@ -1,34 +1,52 @@
 // Jobs in memory, for tests without a node. They are encoded and retried by the code that does so in production.
 
-import { NotFoundError } from "./errors.js";
-import type { RunningJob, StopReason } from "./job_attempt.js";
+import { lockLost, timeoutError } from "./errors.js";
+import { Execution } from "./job_attempt.js";
 import { submitInBulk } from "./job_bulk.js";
-import { checkedId, jobId, type JobInfo } from "./job_info.js";
-import type { SubmitOptions } from "./jobs.js";
-import { parse, stringifyOutput } from "./json.js";
+import { type Conclusion, Handling, type HandlingHost, resultError } from "./job_handling.js";
+import { jobId, type JobInfo } from "./job_info.js";
+import type { GetJobOptions, SubmitOptions } from "./jobs.js";
+import { parse } from "./json.js";
 import { Write } from "./lane.js";
-import { onlyOptions } from "./options.js";
-import { described, isFailure, outcomeOf, Reject, Retry, shortened, Snooze, withReason } from "./outcomes.js";
-import { deserialise, type StoredRecord } from "./records.js";
-import { stackTrace } from "./stack_trace.js";
-import type { JobStore } from "./task_handle.js";
+import { integer, onlyOptions } from "./options.js";
+import { outcomeOf, Retry, shortened, Snooze } from "./outcomes.js";
+import { deserialise } from "./records.js";
+import { jobNotFound, type JobStore } from "./task_handle.js";
 import { type DeclaredTask, type Registry, runTask } from "./task_registry.js";
-import { SNOOZES_MAX } from "./task_rules.js";
-import { after } from "./time.js";
+import { after, milliseconds, settlesWithin } from "./time.js";
 import type * as wire from "./wire.js";
 
-/** The most jobs that may be submitted during one drain. */
-const NEW_JOBS_MAX = 100_000;
+const ADDITIONS_MAX = 10_000;
+
+class TestExecution extends Execution {
+  readonly reported: unknown[] = [];
+  #refusal: Promise<never> | undefined;
+
+  progress(text: string): Promise<void> {
+    if (!this.#refusal) this.reported.push(parse(text));
+    return this.#refusal ?? Promise.resolve();
+  }
+
+  abort(reason: unknown): void {
+    this.#refusal = Promise.reject(reason);
+    // A handler need not await its progress.
+    this.#refusal.catch(() => {});
+  }
+}
 
 interface Entry {
   /** Parsed again for each use, so that no handler changes what a retry or a test sees. */
-  record(): StoredRecord;
+  record(): wire.Record & { topic: string };
   task: DeclaredTask;
   job: JobInfo;
   failures: number;
-  /** Set while its handler runs. */
-  stop: ((reason: StopReason, error: Error) => void) | undefined;
+  /** That of its latest attempt. */
+  execution: TestExecution | undefined;
+  /** Resolves when its latest attempt has its verdict. */
+  delivery: Promise<unknown>;
 }
+
+const inputOf = ({ record }: Entry): unknown => record().value;
 
 /** The jobs that an app submits during a test. */
 export class TestJobs {
@@ -39,6 +57,8 @@ export class TestJobs {
   /** In the order in which they run. */
   readonly #waiting = new Set<Entry>();
   readonly #idsByKey = new Map<string, string[]>();
+  /** Counts the submits and snoozes, of which a task can cause any number. */
+  #additions = 0;
   #draining: Promise<void> | undefined;
 
   /** @internal */
@@ -54,12 +74,19 @@ export class TestJobs {
     return [...this.#entries.values()].filter(({ task }) => task.name === (options.task ?? task.name)).map((entry) => this.#info(entry, true));
   }
 
+  /** All that the latest attempt of a job has reported. */
+  progress(id: string): unknown[] {
+    return [...(this.#find(id).execution?.reported ?? [])];
+  }
+
   /**
    * Runs the jobs one at a time and without delays until all have ended, with their retries and the jobs that they submit.
-   * A failed job is reported to `onError`, as in a worker. It rejects if an `onDead` hook throws, or if the jobs would never end.
+   * A failed job is reported to `onError`, as in a worker. It rejects if an `onDead` hook throws, or after `limit` snoozes and new jobs (default: 10,000).
    */
-  drain(): Promise<void> {
-    return (this.#draining ??= this.#runAll().finally(() => (this.#draining = undefined)));
+  async drain(options: { limit?: number | undefined } = {}): Promise<void> {
+    onlyOptions(options, ["limit"]);
+    const limit = integer("limit", options.limit ?? ADDITIONS_MAX, 0, Number.MAX_SAFE_INTEGER);
+    await (this.#draining ??= this.#runUntil(() => false, limit).finally(() => (this.#draining = undefined)));
   }
 
   /** Lets the app use the cluster again. The handles of these jobs keep working. */
@@ -69,7 +96,12 @@ export class TestJobs {
 
   /** @internal */
   store(queue: string): JobStore {
-    const get = async <Result, Progress>(id: string, options: { input?: boolean | undefined } = {}) => this.#info(this.#find(id), options.input) as JobInfo<Result, Progress>;
+    const get = async <Result, Progress>(id: string, options: GetJobOptions = {}) => {
+      onlyOptions(options, ["wait", "input", "signal"]);
+      const entry = this.#find(id);
+      await this.#waitFor(entry, milliseconds("wait", options.wait ?? 0));
+      return this.#info(entry, options.input) as JobInfo<Result, Progress>;
+    };
     return {
       submit: async (value, options = {}) => {
         const write = new Write(value, options);
@@ -94,33 +126,34 @@ export class TestJobs {
 
   #addOne(topic: string, text: string): string {
     const position = { partition: 0, offset: this.#entries.size, timestamp: Date.now() };
-    const record = () => deserialise(topic, { ...(parse(text) as wire.Record), ...position });
-    const { key, headers } = record();
+    const record = () => ({ ...(parse(text) as wire.Record), ...position, topic });
+    const { key, headers } = deserialise(topic, record());
     const task = this.#registry.get(headers.task as string)!;
     const id = jobId(topic, position);
     const state = "deliver-after" in headers || "deliver-at" in headers ? "delayed" : "not_reached";
     const unset = { attempt: undefined, due: undefined, progress: undefined, result: undefined, lastError: undefined };
     const job: JobInfo = { id, task: task.name, key, state, ended: false, submittedAt: position.timestamp, ...unset };
-    const entry: Entry = { record, task, job, failures: 0, stop: undefined };
+    const entry: Entry = { record, task, job, failures: 0, execution: undefined, delivery: Promise.resolve() };
+    this.#additions++;
     this.#entries.set(id, entry);
     this.#waiting.add(entry);
     return id;
   }
 
   #find(id: string): Entry {
-    const entry = this.#entries.get(checkedId(id));
+    const entry = this.#entries.get(id);
     if (entry) return entry;
-    throw new NotFoundError(`this test has no job ${id}`, { code: "record_not_found", status: 404, outcome: "refused", retryable: false });
+    throw jobNotFound(`this test has no job ${id}`);
   }
 
-  #info({ job, record }: Entry, withInput = false): JobInfo {
-    return withInput ? { ...job, input: record().value } : { ...job };
+  #info(entry: Entry, withInput = false): JobInfo {
+    return { ...entry.job, progress: entry.execution?.reported.at(-1), ...(withInput && { input: inputOf(entry) }) };
   }
 
   #cancel(entry: Entry): void {
     if (entry.job.ended) return;
     this.#end(entry, { state: "cancelled" });
-    entry.stop?.("cancelled", new Error(`the job ${entry.job.id} was cancelled`));
+    entry.execution?.interrupt(lockLost(`the job ${entry.job.id} was cancelled`), "cancelled");
   }
 
   #end(entry: Entry, ending: Partial<JobInfo>): void {
@@ -128,80 +161,62 @@ export class TestJobs {
     Object.assign(entry.job, ending, { ended: true, endedAt: Date.now() });
   }
 
-  async #runAll(): Promise<void> {
-    const limit = this.#entries.size + NEW_JOBS_MAX;
+  /** Code that waits for a result would otherwise wait in vain, because a test has no worker. */
+  async #waitFor(entry: Entry, wait: number): Promise<void> {
+    const deadline = performance.now() + wait;
+    while (!entry.job.ended && performance.now() < deadline) {
+      await (this.#waiting.has(entry) ? this.#runUntil(() => entry.job.ended, ADDITIONS_MAX) : settlesWithin(entry.delivery, deadline - performance.now()));
+    }
+  }
+
+  async #runUntil(isEnough: () => boolean, limit: number): Promise<void> {
+    const most = this.#additions + limit;
     // The iterator also visits what is added meanwhile.
     for (const entry of this.#waiting) {
-      const { task, job, failures } = entry;
-      if (SNOOZES_MAX <= (job.attempt ?? 0) - failures) throw new Error(`task ${task.name}: the job ${job.id} was snoozed ${SNOOZES_MAX} times, so drain gives up`);
-      if (limit < this.#entries.size) throw new Error(`task ${task.name}: jobs have submitted more than ${NEW_JOBS_MAX} further jobs, so drain gives up`);
+      if (isEnough()) return;
+      if (most < this.#additions) throw new Error(`jobs have snoozed or submitted over ${limit} times, and the task ${entry.task.name} still waits; drain({ limit }) allows more`);
       this.#waiting.delete(entry);
-      await this.#deliver(entry);
+      const delivery = this.#deliver(entry);
+      entry.delivery = delivery.catch(() => {});
+      await delivery;
     }
   }
 
   async #deliver(entry: Entry): Promise<void> {
     const { task, job } = entry;
-    Object.assign(job, { state: "in_flight", attempt: (job.attempt ?? 0) + 1, progress: undefined, startedAt: Date.now() });
-    let value: unknown;
-    try {
-      value = await this.#attempt(entry);
-    } catch (error) {
-      if (!job.ended) await this.#onThrown(entry, error);
-      return;
-    }
-    try {
-      this.#end(entry, { state: "done", result: parse(stringifyOutput(value)) });
-    } catch (cause) {
-      const resultError = `the result cannot be stored: ${described(cause)}`;
-      this.#report(new Error(`task ${task.name}: the job ${job.id} has succeeded, but ${resultError}`, { cause }));
-      this.#end(entry, { state: "done", resultError });
-    }
-  }
-
-  /** Rejects as soon as the handler is told to stop, because a test should not hang on one that ignores that. */
-  #attempt(entry: Entry): Promise<unknown> {
-    const { task, job, failures } = entry;
-    const controller = new AbortController();
-    const { signal } = controller;
-    const facts = { task: task.name, failures };
-    const progress = (value: unknown) => {
-      const stored = parse(stringifyOutput(value));
-      if (!signal.aborted) job.progress = stored;
-      const outcome = signal.aborted ? Promise.reject(signal.reason) : Promise.resolve();
-      // A handler need not await its progress.
-      outcome.catch(() => {});
-      return outcome;
+    const attempt = (job.attempt ?? 0) + 1;
+    Object.assign(job, { state: "in_flight", attempt, startedAt: Date.now() });
+    const message = { ...entry.record(), attempt, token: String(attempt), lock_ms: 0 };
+    const execution = (entry.execution = new TestExecution(message, entry.failures, this.#registry.policy.isLastAttempt, new AbortController()));
+    const cancel = task.timeout === Infinity ? undefined : after(task.timeout, () => execution.interrupt(timeoutError(task.timeout), "timeout"));
+    const host: HandlingHost<TestExecution> = {
+      report: this.#report,
+      afterInterruption: ({ controller }) => {
+        if (!job.ended) this.#report(execution.labelled(controller.signal.reason));
+        return outcomeOf(controller.signal.reason);
+      },
+      withoutValue: (_, cause) => resultError(this.#report, execution, cause),
     };
-    const own = { id: job.id, attempt: job.attempt!, token: String(job.attempt), isLastAttempt: this.#registry.policy.isLastAttempt(facts), signal, progress };
-    const running: RunningJob = { ...entry.record(), ...facts, ...own };
-    const onTimeout = () => entry.stop?.("timeout", Object.assign(new Error(`the job ran longer than its timeout of ${task.timeout} ms`), { name: "TimeoutError" }));
-    const cancel = task.timeout === Infinity ? undefined : after(task.timeout, onTimeout);
-    return new Promise((resolve, reject) => {
-      entry.stop = (reason, error) => {
-        running.stopReason = reason;
-        reject(error);
-        controller.abort(error);
-      };
-      Promise.resolve(runTask(task, running)).then(resolve, reject);
-    }).finally(() => {
-      cancel?.();
-      entry.stop = undefined;
-    });
+    const conclusion = await new Handling(async () => runTask(task, execution.job), undefined, host).run(execution);
+    cancel?.();
+    if (!job.ended) await this.#settle(entry, conclusion);
   }
 
-  async #onThrown(entry: Entry, thrown: unknown): Promise<void> {
+  async #settle(entry: Entry, { result, stack }: Conclusion): Promise<void> {
     const { task, job } = entry;
-    if (isFailure(thrown)) this.#report(thrown);
-    let verdict = withReason(outcomeOf(thrown));
-    if (verdict instanceof Retry) verdict = this.#registry.policy.onFailure({ task: task.name, failures: entry.failures++ }, verdict);
-    if (!(verdict instanceof Snooze)) Object.assign(job, { lastError: shortened(verdict instanceof Retry ? verdict.reason : verdict.message), stack: stackTrace(thrown) });
-    if (!(verdict instanceof Reject)) {
+    if (typeof result === "string") {
+      const { value, error } = parse(`{${result}}`) as { value?: unknown; error?: string };
+      return this.#end(entry, { state: "done", result: value, resultError: error, lastError: undefined, stack: undefined });
+    }
+    const verdict = result instanceof Retry ? this.#registry.policy.onFailure({ task: task.name, failures: entry.failures++ }, result) : result;
+    if (verdict instanceof Snooze) this.#additions++;
+    else Object.assign(job, { lastError: shortened(verdict instanceof Retry ? verdict.reason : verdict.message), stack });
+    if (verdict instanceof Retry || verdict instanceof Snooze) {
       job.state = "retrying";
       this.#waiting.add(entry);
       return;
     }
     this.#end(entry, { state: "dead" });
-    await task.onDead?.({ id: job.id, task: task.name, key: job.key, arguments: entry.record().value, error: job.lastError!, stack: job.stack, attempts: job.attempt! });
+    await task.onDead?.({ id: job.id, task: task.name, key: job.key, arguments: inputOf(entry), error: job.lastError!, stack, attempts: job.attempt! });
   }
 }

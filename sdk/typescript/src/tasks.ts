@@ -41,7 +41,7 @@ const DEADLINE = 20_000;
 
 /** The tasks of an app. It makes no request until a job is submitted or `work` is called. */
 export class Tasks {
-  readonly #client: Client;
+  readonly client: Client;
   readonly #jobs: Jobs;
   readonly #registry: Registry;
   readonly #deadline: number;
@@ -53,7 +53,7 @@ export class Tasks {
     onlyOptions(options, ["queue", "deadline", "around"]);
     const { queue = "default", deadline = DEADLINE, around } = options;
     if (around !== undefined && typeof around !== "function") throw new TypeError("around must be a function");
-    this.#client = client;
+    this.client = client;
     this.#registry = new Registry(checkedQueue(queue));
     this.#jobs = client.jobs(queue);
     this.#deadline = timeLimit("deadline", deadline);
@@ -79,12 +79,13 @@ export class Tasks {
     const rules = taskRules(name, options, this.#registry.queue);
     if (typeof handler !== "function" || /Generator/.test(Object.prototype.toString.call(handler))) throw new TypeError(`task ${name}: the handler must be a function, and not a generator`);
     this.#registry.add({ ...rules, handler });
-    const jobs = this.#client.jobs(rules.queue);
+    const jobs = this.client.jobs(rules.queue);
     return new Task(rules, () => this.#test?.store(rules.queue) ?? jobs, { deadline: this.#deadline });
   }
 
   /** Runs the app's jobs and declares its schedules, until `signal` aborts or the client closes. */
   async work(options: TaskWorkOptions = {}): Promise<void> {
+    if ("processes" in Object(options)) throw new TypeError("child processes must import the app, so run it with: npx pilgrimage-client work FILE --processes N");
     onlyOptions(options, ["queues", "concurrency", "grace", "around", "lock", "signal"]);
     if (this.#test) throw new Error("the app is in a test, whose jobs drain() runs; close the test before you start a worker");
     const { queues, around = this.#around, ...shared } = options;
