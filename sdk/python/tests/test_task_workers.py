@@ -200,6 +200,18 @@ def test_a_bulk_submission_is_stored_once_and_says_how_far_it_came(node, client,
     assert [client.jobs(name).get(handle.id, input=True).input["text"] for handle in failure.value.handles] == texts[:7]
 
 
+def test_many_results_share_requests_through_a_lost_response(node, name, monkeypatch):
+    monkeypatch.setattr("pilgrimage._job_waits._FEED_IDS", 20)
+    paths, loses = [], first_of_each("/jobs?wait")
+    with proxy(node.url, lambda path, body: paths.append(path) or loses(path, body)) as url, Client(url) as lossy:
+        app = Tasks(lossy, name, deadline=TIMEOUT)
+        double = app.task(lambda number: 2 * number, name="double")
+        handles = double.submit_many((number,) for number in range(30))
+        with working(app, concurrency=10):
+            assert double.results(handles, 10 * TIMEOUT) == list(range(0, 60, 2))
+    assert not [path for path in paths for handle in handles if path.partition("?")[0].endswith(handle.id)]
+
+
 @pytest.mark.parametrize("share", [True, False])
 def test_plain_jobs_are_submitted_in_bulk_too(node, name, share):
     with Client(node.url, share=share) as client:

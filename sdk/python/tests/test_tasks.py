@@ -183,12 +183,25 @@ def test_a_delayed_job_has_no_result_and_can_be_cancelled(shop):
 def test_many_jobs_keep_their_order(shop, name):
     calls, task = [(ID, Decimal(1)), {"order": ID, "amount": Decimal(2)}, (ID, Decimal(1), 3)], shop.invoice.options(idempotency_key=name)
     handles = done(task.submit_many(iter(calls)))
-    assert [result(handle).total for handle in handles] == [1, 2, 3]
+    assert [receipt.total for receipt in done(task.results(handles, TIMEOUT))] == [1, 2, 3]
     assert [handle.id for handle in done(task.submit_many(calls))] == [handle.id for handle in handles]
     assert done(task.submit_many([])) == []
     with pytest.raises(TypeError, match="argument 'order'") as failure:
         done(task.submit_many([*calls, (1, 2)]))
     assert failure.value.handles == []
+
+
+def test_many_results_end_at_the_first_job_without_one(shop):
+    follow = shop.follow
+    good, bad = done(follow.submit_many((uuid.uuid4(), [step]) for step in ("ok", "reject")))
+    with pytest.raises(TaskFailedError, match=f"{bad.id} .* no such address"):
+        done(follow.results([good, bad], TIMEOUT))
+    assert (done(follow.results([good, good])), done(follow.results([]))) == (["ok", "ok"], [])
+    late = done(follow.options(delay="1h").submit(uuid.uuid4(), ["ok"]))
+    with pytest.raises(TaskPendingError, match=late.id):
+        done(follow.results([good, late]))
+    with pytest.raises(NotFoundError):
+        done(follow.results([good, follow.handle(f"{shop.app.queue}:0:999999:1")], TIMEOUT))
 
 
 def test_a_job_submits_jobs(shop):

@@ -2,15 +2,16 @@
 
 import re
 import time
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Sequence
 
 import httpx
 
 from ._errors import PilgrimageError, UnavailableError
 from ._http import Request
-from ._job_feeds import SHORT_WAIT, Feed, Feeds, Next, Waiter, until_merge
+from ._job_feeds import _FEED_IDS, SHORT_WAIT, Feed, Feeds, Next, Waiter, until_merge
 from ._job_info import Job, decode_job, job_route
 from ._job_lines import first_ids
+from ._records import from_json
 from ._scopes import Scope
 from ._time import duration_text
 from ._transport import STOP_CHECK_INTERVAL, Query, Transport
@@ -20,6 +21,37 @@ _LONG_WAIT = 25.0
 _MAX_BACKOFF = 2.0
 # An id as a node writes it. Another would not be recognised in a line, or would have its whole round refused.
 _PLAIN_ID = re.compile(r"[^:]{1,249}:(0|[1-9]\d{0,8})(:(0|[1-9]\d{0,17})){2}")
+
+
+async def ended_jobs(transport: Transport, route: str, ids: Sequence[str], deadline: float) -> dict[str, Job]:
+    """Waits for many jobs with few requests, and returns those that have ended. A `get` of any other says what is wrong."""
+    ended: dict[str, Job] = {}
+    for first in range(0, len(ids), _FEED_IDS):
+        pending = dict.fromkeys(ids[first : first + _FEED_IDS])
+        while pending:
+            wait = min(max(deadline - time.monotonic(), 0), _LONG_WAIT)
+            try:
+                response = await transport.request(
+                    "POST", f"{route}/jobs", {"ids": list(pending)}, query={"wait": duration_text(wait)}, timeout=wait + transport.timeout, retry_for=0
+                )
+                lines = [from_json(line) for line in response.content.split(b"\n") if line]
+            except ValueError:
+                return ended
+            except PilgrimageError as error:
+                if not error.retryable:
+                    return ended
+                lines = []
+            for line in lines:
+                if "job" in line and (job := decode_job(line["job"])).ended:
+                    ended[job.id] = job
+                    pending.pop(job.id, None)
+                elif "problem" in line and not line["problem"]["retryable"]:
+                    return ended
+            if not pending or deadline <= time.monotonic():
+                break
+            # A node that shuts down responds at once.
+            await transport.sleep(STOP_CHECK_INTERVAL)
+    return ended
 
 
 class Wait:

@@ -21,7 +21,7 @@ from ._job_info import checked_id
 from ._job_submits import reusable
 from ._records import Draft, RecordOptions, to_json
 from ._task_declaration import Declaration
-from ._task_handles import AsyncTaskHandle, TaskHandle
+from ._task_handles import AsyncTaskHandle, TaskHandle, results_of
 from ._task_store import Store, Target
 from ._threads import finish
 from ._time import Duration, positive_seconds
@@ -31,6 +31,7 @@ P = ParamSpec("P")
 Returned = TypeVar("Returned", covariant=True)
 R = TypeVar("R", covariant=True)
 H = TypeVar("H")
+T = TypeVar("T")
 
 Call = tuple[Any, ...] | Mapping[str, Any]
 """The positional arguments of one job, or its arguments by name."""
@@ -156,6 +157,10 @@ class AsyncTask(_Task[P, Returned, R]):
         """Stores a job for each tuple or dict of arguments, in full requests. If it fails, the error has the `handles` of the jobs that are stored."""
         return await self._submit_many(calls, lambda handle: handle)
 
+    async def results(self, handles: Iterable[AsyncTaskHandle[T]], wait: Duration = 0) -> list[T]:
+        """Waits up to `wait` for all these jobs, with few requests, and returns their results in order. It raises as `result` does for the first without one."""
+        return await results_of(list(handles), wait)
+
     def handle(self, id: str) -> AsyncTaskHandle[R]:
         """The handle of a job that was submitted before. It makes no request."""
         return self._handle(id)
@@ -171,6 +176,10 @@ class Task(_Task[P, Returned, R]):
     def submit_many(self, calls: Iterable[Call]) -> list[TaskHandle[R]]:
         """Stores a job for each tuple or dict of arguments, in full requests. If it fails, the error has the `handles` of the jobs that are stored."""
         return finish(self._submit_many(calls, TaskHandle))
+
+    def results(self, handles: Iterable[TaskHandle[T]], wait: Duration = 0) -> list[T]:
+        """Waits up to `wait` for all these jobs, with few requests, and returns their results in order. It raises as `result` does for the first without one."""
+        return finish(results_of([handle._twin for handle in handles], wait))
 
     def handle(self, id: str) -> TaskHandle[R]:
         """The handle of a job that was submitted before. It makes no request."""

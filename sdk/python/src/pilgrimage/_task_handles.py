@@ -1,12 +1,14 @@
 """The handle of a task's job, and the errors of a result."""
 
+import time
+from collections.abc import Sequence
 from typing import Generic, TypeVar, cast
 
 from ._job_info import Job
 from ._task_declaration import Declaration
 from ._task_store import StoredJobs
 from ._threads import finish
-from ._time import Duration
+from ._time import Duration, seconds
 
 R = TypeVar("R", covariant=True)
 
@@ -54,7 +56,9 @@ class AsyncTaskHandle(Generic[R]):
 
     async def result(self, wait: Duration = 0) -> R:
         """Waits up to `wait` for what the task returns. Raises `TaskPendingError` if the job has not ended, and `TaskFailedError` if it has no result."""
-        job = await self.get(wait)
+        return self._result_of(await self.get(wait))
+
+    def _result_of(self, job: Job) -> R:
         if job.task not in (None, self._task.name):
             raise ValueError(f"job {self.id} belongs to task {job.task!r}, not to {self._task.name!r}")
         if (why := _why_no_result(job)) is None:
@@ -72,6 +76,12 @@ class AsyncTaskHandle(Generic[R]):
     async def events_url(self, *, expires_in: Duration = 900, base_url: str | None = None) -> str:
         """A URL at which a page follows this job alone with `EventSource`. `base_url` is the cluster's address as browsers know it."""
         return await self._jobs.events_url(self.id, expires_in=expires_in, base_url=base_url)
+
+
+async def results_of(handles: Sequence[AsyncTaskHandle[R]], wait: Duration) -> list[R]:
+    deadline = time.monotonic() + seconds(wait)
+    ended = await handles[0]._jobs.ended([handle.id for handle in handles], deadline) if handles else {}
+    return [handle._result_of(ended.get(handle.id) or await handle.get(max(deadline - time.monotonic(), 0))) for handle in handles]
 
 
 class TaskHandle(Generic[R]):

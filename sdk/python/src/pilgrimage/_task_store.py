@@ -1,10 +1,11 @@
 """Where the jobs of tasks are stored: in a cluster, or in the memory of a test."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple, Protocol
 
 from ._job_info import Job
 from ._job_submits import submit, submit_many
+from ._job_waits import ended_jobs
 from ._jobs import AsyncJobCalls
 from ._records import Draft
 from ._time import Duration
@@ -23,6 +24,9 @@ class Target(NamedTuple):
 class StoredJobs(Protocol):
     async def get(self, id: str, *, wait: Duration, input: bool) -> Job: ...
 
+    async def ended(self, ids: Sequence[str], deadline: float) -> dict[str, Job]:
+        """Waits for many jobs at once. It may leave any of them to `get`."""
+
     async def cancel(self, id: str) -> Job: ...
 
     async def events_url(self, id: str, *, expires_in: Duration, base_url: str | None) -> str: ...
@@ -40,6 +44,11 @@ class Store(Protocol):
         """The same store for callers without an event loop."""
 
 
+class _ClusterJobs(AsyncJobCalls):
+    async def ended(self, ids: Sequence[str], deadline: float) -> dict[str, Job]:
+        return await ended_jobs(self._transport, self._route, ids, deadline)
+
+
 class ClusterStore:
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
@@ -51,7 +60,7 @@ class ClusterStore:
         await submit_many(self._transport, path("queues", to.queue), to.topic, drafts, False, to.idempotency_key, to.deadline, ids)
 
     def jobs(self, queue: str) -> StoredJobs:
-        return AsyncJobCalls(self._transport, queue)
+        return _ClusterJobs(self._transport, queue)
 
     def blocking(self) -> Store:
         return ClusterStore(self._transport.blocking())

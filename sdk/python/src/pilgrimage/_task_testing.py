@@ -124,6 +124,12 @@ class MemoryStore:
             await self.drain(_LIMIT, entry.has_ended)
         return self.job(entry, input)
 
+    async def ended(self, ids: Sequence[str], deadline: float) -> dict[str, Job]:
+        if time.monotonic() < deadline:
+            for id in ids:
+                await self.drain(_LIMIT, self.entry(id).has_ended)
+        return {}
+
     async def cancel(self, id: str) -> Job:
         if not (entry := self.entry(id)).has_ended():
             entry.job.update({"state": "cancelled", "ended_at": _now()})
