@@ -1,6 +1,6 @@
 import { type Completion, type Held, Result, type Verdict } from "./acknowledgements.js";
 import { byteLength } from "./bytes.js";
-import { AuthError, hasCode, lockLost, PilgrimageError } from "./errors.js";
+import { AuthError, hasCode, lockLost, PilgrimageError, timeoutError } from "./errors.js";
 import { Gate } from "./gate.js";
 import { processIsolation } from "./isolation.js";
 import { Attempt, type RunningJob, STOP_TIMEOUT } from "./job_attempt.js";
@@ -50,8 +50,6 @@ const ISOLATION_POLL_INTERVAL = 20;
 /** How long each worker's handlers can block this thread, one after another and each within its timeout. No renewal leaves meanwhile. */
 const busyTimes = new Map<Worker, number>();
 
-const named = (name: string, message: string): Error => Object.assign(new Error(message), { name });
-
 const concernsEveryJob = (error: unknown): error is PilgrimageError =>
   error instanceof AuthError || hasCode(error, "topic_not_found", "limit_reached", "conflict");
 
@@ -75,7 +73,7 @@ export class JobWorker<T> extends Worker {
   readonly #attempts = new Map<Held, Attempt>();
   readonly #largeResults = new Gate(RESULTS_LENGTH);
   readonly #stopping = new AbortController();
-  readonly #shutdown = named("AbortError", "the worker is shutting down");
+  readonly #shutdown = Object.assign(new Error("the worker is shutting down"), { name: "AbortError" });
   #policy = plainPolicy(Infinity);
   readonly #isolation = processIsolation<Held>();
   /** Each ends the wait for an abandoned handler. */
@@ -155,7 +153,7 @@ export class JobWorker<T> extends Worker {
   protected onLost(held: Held): void {
     this.#outlasting.get(held)?.();
     const attempt = this.#attempts.get(held);
-    attempt?.interrupt(held.loss === "timeout" ? this.#timeoutError(attempt) : lockLost(`the job ${attempt.id} was cancelled, or its lock was lost`), held.loss);
+    attempt?.interrupt(held.loss === "timeout" ? timeoutError(attempt.timeout) : lockLost(`the job ${attempt.id} was cancelled, or its lock was lost`), held.loss);
   }
 
   protected override onFinished(held: Held): void {
@@ -205,7 +203,7 @@ export class JobWorker<T> extends Worker {
     const attempt: Attempt<T> = new Attempt(this.transport, this.path, message, held, this.#policy, signal, (error) => this.#onProgressFailure(attempt, error));
     this.#attempts.set(held, attempt);
     this.#isolation.onBegin(held, attempt.startedAt);
-    const cancel = attempt.timeout === Infinity ? undefined : after(attempt.timeout, () => attempt.interrupt(this.#timeoutError(attempt), "timeout"));
+    const cancel = attempt.timeout === Infinity ? undefined : after(attempt.timeout, () => attempt.interrupt(timeoutError(attempt.timeout), "timeout"));
     const { result, stack } = await (child ? this.#runIn(child, attempt) : this.#handling!.run(attempt));
     cancel?.();
     held.stack = stack;
@@ -224,7 +222,7 @@ export class JobWorker<T> extends Worker {
     } finally {
       // A handler that blocks the event loop ends before its timer can fire, although the node has ended its delivery.
       const { timeout } = attempt.held;
-      if (timeout && performance.now() - attempt.startedAt > milliseconds("timeout", timeout)) attempt.interrupt(this.#timeoutError(attempt), "timeout");
+      if (timeout && performance.now() - attempt.startedAt > milliseconds("timeout", timeout)) attempt.interrupt(timeoutError(attempt.timeout), "timeout");
     }
   }
 
@@ -267,10 +265,6 @@ export class JobWorker<T> extends Worker {
   #withoutValue(attempt: Attempt, cause: unknown): string | "accept" {
     const field = resultError(this.transport.report, attempt, cause);
     return this.level >= RESULT_ERROR_LEVEL ? field : "accept";
-  }
-
-  #timeoutError({ timeout }: Attempt): Error {
-    return named("TimeoutError", `the job ran longer than its timeout of ${timeout} ms`);
   }
 
   async #onProgressFailure(attempt: Attempt, error: unknown): Promise<void> {

@@ -282,7 +282,7 @@ export abstract class Worker {
     this.#settle(held, held.verdict instanceof Result ? held.verdict.storeAlone : held.verdict);
   }
 
-  #hold({ messages, last_attempts, failures, alone }: wire.Acquired & { failures?: Record<string, number> | null; alone?: string[] | null }, askedAt: number, timeout: string | undefined): Held[] {
+  #hold({ messages, last_attempts, failures, alone }: wire.Acquired, askedAt: number, timeout: string | undefined): Held[] {
     const [now, last, suspects] = [performance.now(), new Set(last_attempts), new Set(alone)];
     return messages.map(({ token, attempt, lock_ms: lock }) => {
       const held: Held = {
