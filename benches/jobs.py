@@ -5,6 +5,8 @@ In `rate`, 32 callers each submit a job of 100 B and wait for its result, again 
 in a second process runs 32 handlers, which return the job's value at once. Each side uses its own client for Node.js. Ours
 runs with its defaults, and with `fetch`. Every turn starts a new server. CPU times are for each job or call.
 
+`tasks` is `rate` with a named task and its default options, beside plain jobs.
+
 In `publish`, 32 callers in one process each store a record of 100 B, again and again. The peer is `XADD` with ioredis, the
 client that BullMQ uses, on the same Valkey.
 
@@ -41,7 +43,7 @@ from harness import (
 from peers import valkey
 
 LOAD = REPOSITORY / "benches/job_load"
-CALLERS = {"rate": 32, "latency": 1, "publish": 32}
+CALLERS = {"rate": 32, "latency": 1, "tasks": 32, "publish": 32}
 # The states in which a caller may find its job. Any but `done` means that its wait ran out first.
 ADMITTED = {"done", "in_flight", "not_reached"}
 BATCH = 1000
@@ -133,6 +135,8 @@ def main() -> None:
                 for waiters in args.waiters:
                     variants = ["client", "HTTP/1.1", "HTTP/2"] if waiters <= RAW_WAITERS_MAX else ["client"]
                     compare(f"{waiters:,} waiting", each_variant(args.builds, variants, waiting_turn, project, waiters, args.memory_limit), args.rounds)
+            elif case == "tasks":
+                compare(case, each_variant(args.builds, ["tasks", "defaults"], our_turn, project, case, args.seconds), args.rounds)
             else:
                 sides = each_variant(args.builds, ["defaults", "fetch"], our_turn, project, case, args.seconds)
                 sides |= {"ioredis" if case == "publish" else name: partial(bullmq_turn, case, args.seconds) for name in args.beside}

@@ -1,5 +1,5 @@
 // The callers, the worker or the publishers of benches/jobs.py, with either system's own client.
-// usage: node round_trips.mjs callers|worker|publishers defaults|fetch|bullmq PROJECT PORT CALLERS SECONDS
+// usage: node round_trips.mjs callers|worker|publishers defaults|fetch|tasks|bullmq PROJECT PORT CALLERS SECONDS
 
 import { createRequire } from "node:module";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -27,6 +27,18 @@ function ours() {
     work: () => jobs.work((/** @type {{ value: string }} */ job) => job.value, { concurrency: CONCURRENCY }),
     caller: async () => async (value) => (await jobs.get(await jobs.submit(value), { wait: WAIT })).result,
     publisher: () => (value) => client.publish(QUEUE, value).then(() => value),
+  };
+}
+
+/** @returns {System} */
+function tasks() {
+  const { Client, Tasks } = load("pilgrimage-client");
+  const app = new Tasks(new Client(`http://${HOST}:${port}`), { queue: QUEUE });
+  const echo = app.task("echo", (/** @type {string} */ value) => value);
+  return {
+    work: () => app.work({ concurrency: CONCURRENCY }),
+    caller: async () => async (value) => (await echo.submit(value)).result({ wait: WAIT }),
+    publisher: () => (value) => echo.submit(value).then(() => value),
   };
 }
 
@@ -75,5 +87,5 @@ async function measure(call) {
   console.log(JSON.stringify(latencies));
 }
 
-const system = kind === "bullmq" ? bullmq() : ours();
+const system = kind === "bullmq" ? bullmq() : kind === "tasks" ? tasks() : ours();
 await (role === "worker" ? system.work() : measure(role === "callers" ? await system.caller() : system.publisher()));
