@@ -98,7 +98,7 @@ class ChildProcess:
         elif message is None:
             reason = f"the job's process {_ending(self._end())}"
             if stopped is None:
-                log.error("attempt %d of %s failed: %s", attempt.number, str(attempt), reason)
+                log.error("attempt %d of job %s failed: %s", attempt.number, attempt.label, reason)
             return Retry(reason=reason)
         elif message[0] == "result":
             _, attempt.result, attempt.result_error = message
@@ -136,4 +136,4 @@ def _log_timeout(attempt: Attempt, stopped: Stopped, stack: str | None) -> None:
     """A child that holds the GIL sends no stack."""
     if stack is not None and isinstance(stopped.outcome, Retry | Reject):
         stopped.outcome._stack = stack
-    log.error("attempt %d of %s failed, and its process was killed\n%s", attempt.number, str(attempt), stack or stopped.why)
+    log.error("attempt %d of job %s failed, and its process was killed\n%s", attempt.number, attempt.label, stack or stopped.why)

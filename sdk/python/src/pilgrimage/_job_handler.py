@@ -86,7 +86,7 @@ class _Scope:
             if raised is not failure:
                 if not is_failure(raised):
                     raise
-                log.warning("the hook around %s failed too: %s", str(self._attempt), described(raised))
+                log.warning("the hook around job %s failed too: %s", self._attempt.label, described(raised))
         failure.with_traceback(traceback)
         try:
             if failure is not error:
@@ -119,13 +119,13 @@ def log_failure(attempt: Attempt, error: BaseException | None) -> None:
     if isinstance(error, Exception) and is_failure(error) and attempt.is_first_failure():
         # A logging handler that fails must not change the job's outcome.
         with suppress(Exception):
-            log_error(error, "attempt %d of %s failed", attempt.number, str(attempt))
+            log_error(error, "attempt %d of job %s failed", attempt.number, attempt.label)
 
 
 def log_unstored(attempt: Attempt, reason: str) -> None:
     """Logs why a job whose handler has succeeded gets no result. Any thread can call it."""
     with suppress(Exception):
-        attempt.context.copy().run(log.error, "%s has succeeded, but %s", str(attempt), reason)
+        attempt.context.copy().run(log.error, "job %s has succeeded, but %s", attempt.label, reason)
 
 
 async def _await(attempt: Attempt, pending: Awaitable[object]) -> object:

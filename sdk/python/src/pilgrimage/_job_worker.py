@@ -208,7 +208,7 @@ class JobWorker(Worker):
             self._attempts.update((attempt.token, attempt) for attempt in attempts)
 
     def _hold_back(self, suspect: Attempt) -> None:
-        log.warning("%s will run alone, because the worker of its last attempt died or lost its lock", str(suspect))
+        log.warning("job %s will run alone, because the worker of its last attempt died or lost its lock", suspect.label)
         self._suspect = suspect
 
     def _launch(self, attempt: Attempt) -> None:
@@ -242,7 +242,7 @@ class JobWorker(Worker):
 
     def _stop(self, attempt: Attempt, reason: StopReason, why: str, outcome: Outcome, error: Exception | None = None, unless_begun: bool = False) -> None:
         if attempt.stop(reason, why, outcome, error, unless_begun):
-            attempt.context.copy().run(log.warning, "stopping %s: %s", str(attempt), why)
+            attempt.context.copy().run(log.warning, "stopping job %s: %s", attempt.label, why)
 
     def _settle(self, attempt: Attempt, outcome: Outcome | None, frees_place: bool = False, is_stored: bool = False) -> None:
         """Only the first outcome counts. `None` accepts the job, unless a result that `is_stored` has done so."""
@@ -351,7 +351,7 @@ class JobWorker(Worker):
     def _give_up(self, attempt: Attempt) -> None:
         """Gives the place of a handler that hangs to another job."""
         log_failure(attempt, None)
-        log.warning("the handler of %s ignores its stop; a thread must check job.stopping, or run with processes", str(attempt))
+        log.warning("the handler of job %s ignores its stop; a thread must check job.stopping, or run with processes", attempt.label)
         with self._mutex:
             if not attempt.has_ended and len(self._replaced) < self._SPARE_THREADS:
                 self._replaced.add(attempt.token)
@@ -384,14 +384,14 @@ class JobWorker(Worker):
         """Stops the handler. One that has ended keeps its outcome."""
         is_fatal = _concerns_every_job(error)
         if not is_fatal and (error.retryable or error.code == "lock_lost" or isinstance(error, NotFoundError)):
-            log.info("the progress of %s was not stored: %s", str(attempt), error)
+            log.info("the progress of job %s was not stored: %s", attempt.label, error)
             if error.code == "lock_lost" and attempt.stopped is None and not attempt.has_ended:
                 # Only the response to a renewal has the cause.
                 self._renew_now([attempt], self._transport.timeout)
             self._stop(attempt, "lock_lost", _LOST, Retry(0))
             return
         reason = _refusal("progress", error)
-        attempt.context.copy().run(log.error, "%s: %s", str(attempt), reason)
+        attempt.context.copy().run(log.error, "job %s: %s", attempt.label, reason)
         # The job is not at fault, and must outlast any number of restarts of such a worker.
         if is_fatal:
             self._stop(attempt, "shutdown", _SHUTDOWN, Snooze())
@@ -434,7 +434,7 @@ class JobWorker(Worker):
         if error is None:
             self._settle(attempt, None, frees_place=True, is_stored=True)
         elif error.retryable or error.code == "lock_lost":
-            log.info("the result of %s was not stored: %s", str(attempt), error)
+            log.info("the result of job %s was not stored: %s", attempt.label, error)
             # A cancelled job keeps its place until it gets a verdict.
             self._settle(attempt, Retry(0), frees_place=True)
         else:

@@ -80,9 +80,10 @@ class Attempt:
         self._thread, self._has_failure = 0, False
         self._pending: object = None
 
-    def __str__(self) -> str:
-        """For log lines. Any producer can write the header, so a name that no task can have is left out."""
-        return f"job {self.id} (task {self.task})" if self.task and len(self.task) <= 128 and self.task.isprintable() else f"job {self.id}"
+    @property
+    def label(self) -> str:
+        """For log lines. Any producer can write the header, so a name that could forge a line is left out."""
+        return f"{self.id} (task {self.task})" if self.task and len(self.task) <= 128 and self.task.isprintable() else self.id
 
     def job(self) -> "RunningJob":
         message = decode_message(self.delivery)

@@ -7,7 +7,7 @@ from typing import NamedTuple, TypedDict, Unpack, cast
 
 from ._child import run_child
 from ._fork_server import ForkServer
-from ._handlers import Runner, Stop, TaskRunner, ThreadRunner, check_handler
+from ._handlers import Runner, Stop, TaskRunner, ThreadRunner
 from ._job_handler import Around, adapted
 from ._job_policy import Policy
 from ._job_worker import GRACE, JobWorker
@@ -65,9 +65,7 @@ async def work_async(transport: Transport, assignments: Sequence[Assignment], de
 
 
 def _handler(assignments: Sequence[Assignment], options: WorkOptions) -> Handler:
-    handlers = {path("queues", assignment.queue): assignment.handler for assignment in assignments}
-    for handler in handlers.values():
-        check_handler(handler)
+    handlers = {path("queues", assignment.queue): adapted(assignment.handler, options.get("around")) for assignment in assignments}
 
     def call(job: RunningJob) -> object:
         return handlers[job._attempt.route](job)
@@ -75,7 +73,7 @@ def _handler(assignments: Sequence[Assignment], options: WorkOptions) -> Handler
     async def call_async(job: RunningJob) -> object:
         return await cast(Awaitable[object], call(job))
 
-    return adapted(call_async if all(map(inspect.iscoroutinefunction, handlers.values())) else call, options.get("around"))
+    return call_async if all(map(inspect.iscoroutinefunction, handlers.values())) else call
 
 
 def _check(options: WorkOptions) -> None:
