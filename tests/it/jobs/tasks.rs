@@ -82,7 +82,12 @@ async fn the_command_submits_lists_and_traces_a_task() {
     }
     let described = shell.run(&["job", "get", "ai", id.text().trim()]);
     assert!(String::from_utf8_lossy(&described.out).contains("mail"));
-    assert!(shell.line("trace ai ada").text().contains("task mail"));
+    assert!(
+        shell
+            .line("trace ai --key ada")
+            .text()
+            .contains("task mail")
+    );
     shell
         .line("job submit ai --task mail to=ada")
         .failed(2, "VALUE is not JSON");
