@@ -1,5 +1,14 @@
 #!/usr/bin/env python3
-"""The Django app of src/docs/tasks.md: a mailing list that welcomes, imports, exports and prunes its contacts."""
+"""The Django app of src/docs/tasks.md: a mailing list that welcomes, imports, exports and prunes its contacts.
+
+To try it with Python 3.12 or later, run these commands here, and open http://localhost:8000:
+
+    pip install ../../sdk/python django
+    pilgrimage start &
+    python manage.py migrate
+    python manage.py work --processes 2 --reload &
+    python manage.py runserver
+"""
 
 import os
 
