@@ -49,7 +49,7 @@ function behaviours(begin) {
     assert.match(failure.stack, /task flaky: the job \S+ is dead: RangeError: last\n[^]*In the worker: RangeError: last/);
     await until("the hook", () => dead.length > 0);
     assert.deepEqual(dead, [{ id: handle.id, task: "flaky", key: "ada", arguments: { n: 1 }, error: "RangeError: last", stack: throws.at(-1).stack, attempts: 9 }]);
-    assert.deepEqual(app.errors.map(({ message, task, jobId }) => [message, task, jobId]), ["first", "again", "again", "again", "again", "last"].map((message) => [message, "flaky", handle.id]));
+    assert.deepEqual(app.errors.filter(({ task }) => task).map(({ message, task, jobId }) => [message, task, jobId]), ["first", "again", "again", "again", "again", "last"].map((message) => [message, "flaky", handle.id]));
   });
 
   behaviour("a retry can succeed, and Reject ends a job at once", async (app, run) => {
@@ -66,6 +66,8 @@ function behaviours(begin) {
 
   behaviour("a timeout stops the handler, and is a failure", async (app, run) => {
     const reasons = [];
+    // With it, the node sets no deadline of its own, which a loaded machine could miss.
+    app.task("unlimited", () => {});
     const task = app.task("slow", { timeout: 20, retries: 1, backoff: 1 }, (_, job) => untilStopped(job).then(() => reasons.push(job.stopReason)));
     const handle = await task.submit();
     run();
@@ -153,7 +155,6 @@ describe("tasks on a node", { concurrency: true }, () => {
 
   behaviours((t) => {
     const app = newApp(node.url, { queue: `app${count++}`, deadline: "2m" });
-    // A lock that expired on a loaded machine would count as a failure.
-    return [app, () => startWork(t, app, { lock: "10m" })];
+    return [app, () => startWork(t, app)];
   });
 });

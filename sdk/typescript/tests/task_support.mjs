@@ -17,7 +17,8 @@ export const offlineApp = (options) => newApp("localhost", options, { retryFor: 
 /** Runs a worker until the test ends, or the returned function is called. */
 export function startWork(t, app, options) {
   const stop = new AbortController();
-  const working = app.work({ signal: stop.signal, ...options });
+  // A lock that expired on a loaded machine would count as a failure.
+  const working = app.work({ lock: "10m", signal: stop.signal, ...options });
   const close = () => (stop.abort(), working);
   t.after(close);
   return close;
