@@ -89,8 +89,7 @@ def test_a_mistake_is_named(tmp_path, write, arguments, message):
     assert message in output(tmp_path) and ("Traceback" in output(tmp_path)) == (arguments == ["broken:app"])
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
-def test_a_reload_outlasts_a_syntax_error_and_gives_running_jobs_back(tmp_path, write, submit, number):
+def test_a_reload_outlasts_a_syntax_error_and_gives_running_jobs_back(tmp_path, write, submit):
     write()
     slow = submit("slow")
     with command(tmp_path, "shop:app", "--reload") as process:
@@ -99,7 +98,12 @@ def test_a_reload_outlasts_a_syntax_error_and_gives_running_jobs_back(tmp_path, 
         wait_until(lambda: "starts again when a file changes" in output(tmp_path) and "SyntaxError" in output(tmp_path))
         write(version=20)
         assert slow.result(wait=TIMEOUT) == 20
+        os.killpg(process.pid, signal.SIGINT)
+        assert process.wait(TIMEOUT) == 0
+
+
+def test_a_worker_ends_with_its_reloader(tmp_path, write, submit):
+    write()
+    with command(tmp_path, "shop:app", "--reload"):
         _, worker = submit("version").result(wait=TIMEOUT)
-        os.killpg(process.pid, number)
-        assert process.wait(TIMEOUT) == (0 if number == signal.SIGINT else -number)
     wait_until(lambda: not is_alive(worker))

@@ -64,7 +64,7 @@ client.jobs({name!r}).work(handle, concurrency=3, lock="1h")
         assert [client.jobs(name).get(id, wait=TIMEOUT).state for id in ids] == ["done", "dead", "done"]
 
 
-@pytest.mark.parametrize("max_deliveries", [3, 5])
+@pytest.mark.parametrize(("work", "max_deliveries"), [("Client", 3), ("AsyncClient", 5)], indirect=["work"])
 def test_a_suspect_waits_for_the_jobs_of_other_queues_and_holds_up_new_ones(client, name, work, max_deliveries):
     (suspect,), others = make_suspects(client, name, ["suspect"], max_deliveries), client.jobs(f"{name}.other")
     order, may_end = [], threading.Event()

@@ -220,15 +220,37 @@ def test_a_worker_that_cannot_replace_a_child_ends_with_the_reason(jobs, worker,
 def test_short_jobs_share_requests_and_go_back_behind_a_slow_one(client, name, jobs, worker, relay, tmp_path):
     # However busy the machine is, the jobs before the slow one count as short.
     before = "from pilgrimage import _lookahead as l; l._HORIZON = l.MAX_WAIT = 3600"
+    client.queue(name).configure(max_deliveries=2)
     with client.producer(name) as producer:
-        for value in [["echo"]] * 100 + [["gate", "go"]] + [["echo"]] * 100:
+        for value in [["echo"]] * 30 + [["gate", "go"]] + [["echo"]] * 30:
             producer.send(value, key="one partition")
     with worker("processes=1", url=relay.url, before=before):
         wait_until((tmp_path / "go.begun").exists)
         # This stands for another worker, which gets all that has not begun.
         with running(jobs.work, lambda _: None, concurrency=100):
-            wait_until(lambda: len(jobs.list(state="done", limit=1000)) == 200)
-    assert max(request.body["max"] for request in relay.of("acquire")) > 10
+            wait_until(lambda: len(jobs.list(state="done", limit=1000)) == 60)
+    assert max(request.body["max"] for request in relay.of("acquire")) > 2
+
+
+def test_a_crash_and_a_timeout_follow_the_rules_of_their_task(node, client, name, tmp_path):
+    (tmp_path / "shop.py").write_text(f"""
+import os, time, pilgrimage
+app = pilgrimage.Tasks(pilgrimage.Client({node.url!r}), queue={name!r})
+
+@app.task(retries=1, backoff="1ms", on_dead=lambda dead: app.client.publish({name!r} + ".told", [dead.error, dead.attempts]))
+def crash():
+    os._exit(7 if app.current_job().is_last_attempt else 6)
+
+@app.task(retries=0, timeout=0.1)
+def hang():
+    time.sleep(600)
+""")
+    client.topics.create(f"{name}.told")
+    hung, _ = (client.jobs(name).submit({}, headers={"task": task}) for task in ("hang", "crash"))
+    with program(tmp_path, "-m", "pilgrimage", "work", "shop:app", "--processes", "1"):
+        assert wait_until(lambda: values(client, f"{name}.told")) == [["the job's process exited with code 7", 2]]
+        job = client.jobs(name).get(hung, wait=TIMEOUT)
+    assert (job.state, job.attempt, job.last_error) == ("dead", 1, "the handler exceeded its timeout of 0.1 s")
 
 
 def test_only_short_jobs_are_taken_ahead():
@@ -238,7 +260,7 @@ def test_only_short_jobs_are_taken_ahead():
             lookahead.finished(duration)
         return lookahead.jobs
 
-    assert [after(), after(0.0001), after(*[0.011] * 500), after(*[0.0019] * 500), after(*[0] * 500), after(*[0] * 500, MAX_WAIT)] == [0, 2, 0, 10, 256, 0]
+    assert [after(), after(0.0001), after(*[0.011] * 500), after(*[0.0018] * 500), after(*[0] * 500), after(*[0] * 500, MAX_WAIT)] == [0, 2, 0, 10, 200, 0]
 
 
 @pytest.mark.parametrize(

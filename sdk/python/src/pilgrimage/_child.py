@@ -3,6 +3,7 @@
 import os
 import signal
 import threading
+import time
 from collections.abc import Callable
 from functools import partial
 
@@ -73,7 +74,8 @@ class _Child:
         attempt.end(outcome)
         # A later job may get this process killed.
         flush_output()
+        duration = time.monotonic() - attempt.arrived
         if attempt.outcome is None:
-            self._jobs.send("result", attempt.result, attempt.result_error)
+            self._jobs.send("result", duration, attempt.result, attempt.result_error)
         else:
-            self._jobs.send("outcome", *encode_outcome(attempt.outcome))
+            self._jobs.send("outcome", duration, *encode_outcome(attempt.outcome))

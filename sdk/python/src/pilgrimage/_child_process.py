@@ -1,7 +1,9 @@
 """A worker's side of one child process, which is replaced whenever it ends."""
 
+import math
 import signal
 import threading
+import time
 from contextlib import suppress
 
 from ._channel import Channel, decode_outcome
@@ -26,6 +28,8 @@ class ChildProcess:
     def __init__(self, server: ForkServer, max_jobs: int | None) -> None:
         self._server, self._max_jobs = server, max_jobs
         self._pid = self._count = 0
+        # How long the last job has taken by the child's clock, with the replacement of its process.
+        self.duration = 0.0
         # While it is set, the channels are open. `_mutex` guards it, so that no kill hits the next job.
         self._attempt: Attempt | None = None
         self._mutex = threading.Lock()
@@ -34,10 +38,11 @@ class ChildProcess:
 
     def prepare(self) -> None:
         """Starts a process unless the present one may run another job."""
-        if self._count == self._max_jobs:
+        if not self._pid or self._count == self._max_jobs:
+            began = time.monotonic()
             self.retire()
-        if not self._pid:
             self._pid, self._jobs, self._stops = self._server.spawn()
+            self.duration += time.monotonic() - began
 
     def retire(self) -> None:
         """Lets an idle process send what its producers hold."""
@@ -50,6 +55,7 @@ class ChildProcess:
 
     def run(self, attempt: Attempt) -> Outcome | None:
         """Returns once the handler has ended or its process is dead. An attempt that was stopped has its own outcome."""
+        self.duration = math.inf
         try:
             # A process can die while it is idle, which is not the fault of its next job.
             if not self._send(attempt) and attempt.stopped is None:
@@ -101,9 +107,10 @@ class ChildProcess:
                 log.error("attempt %d of job %s failed: %s", attempt.number, attempt.label, reason)
             return Retry(reason=reason)
         elif message[0] == "result":
-            _, attempt.result, attempt.result_error = message
+            _, self.duration, attempt.result, attempt.result_error = message
         else:
-            return decode_outcome(*message[1:])
+            self.duration = message[1]
+            return decode_outcome(*message[2:])
         return None
 
     def _replace(self) -> None:

@@ -267,8 +267,8 @@ class JobWorker(Worker):
             if not is_stopping and self._runner.stopping():
                 self._runner.stop()
                 grace_end, is_stopping = now + self._grace, True
-                if self._attempts:
-                    log.info("stopping: %d running, with a grace of %g s", len(self._attempts), self._grace)
+                if running := sum(not attempt.has_ended for attempt in self.attempts()):
+                    log.info("stopping: %d running, with a grace of %g s", running, self._grace)
             self._watch_suspect()
             self._enforce_limits(self.attempts(), now, grace_end)
             time.sleep(_WATCH_INTERVAL)

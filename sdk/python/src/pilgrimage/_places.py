@@ -22,24 +22,29 @@ class Places:
     """A place is taken by a handler, by an acquire that may fill it, or by a job whose result is neither stored nor carried by an acquire."""
 
     def __init__(self, concurrency: int, locks: Locks) -> None:
-        self.limit, self._locks = concurrency, locks
+        self._concurrency, self._locks = concurrency, locks
         self.running = self.acquires = self._wanted = 0
+        # Further places, for messages that wait for a handler. They count as `running` too.
+        self.ahead = 0
         # The verdicts of the request that is under way beside the acquires.
         self.separate: Verdicts = {}
         self._carried_at = -math.inf
 
     def next(self, may_carry: bool, now: float) -> Acquire | float | None:
         """The acquire to send, or the time until one will carry the verdicts. With `None`, they need a request of their own."""
-        verdicts = self._locks.verdicts
-        free = self.limit - self.running - self._wanted - len(results_in(self.separate))
-        if free <= 0 or self.acquires >= MAX_ACQUIRES or len(self.separate) > 2 * self.limit:
+        verdicts, limit = self._locks.verdicts, self._concurrency + self.ahead
+        free = limit - self.running - self._wanted - len(results_in(self.separate))
+        if free <= 0 or self.acquires >= MAX_ACQUIRES or len(self.separate) > 2 * limit:
             return None
+        if self.running > self._concurrency and free < self.ahead // 2:
+            # The handlers have work, so a later request can do more.
+            return _PACE
         carried: Verdicts = {}
         if verdicts and may_carry:
             if self.running and (pause := self._carried_at + _PACE - now) > 0:
                 return pause
             carried, self._carried_at = self._locks.take(), now
-        elif self.acquires or len(verdicts) + len(self.separate) > 2 * self.limit:
+        elif self.acquires or len(verdicts) + len(self.separate) > 2 * limit:
             return None
         wanted = free - len(results_in(verdicts))
         if wanted <= 0:

@@ -1,6 +1,6 @@
 """A job worker whose handlers run in child processes, where they can be killed, and where a crash fails only one job."""
 
-import time
+import math
 from collections.abc import Callable
 from functools import partial
 from queue import SimpleQueue
@@ -65,7 +65,6 @@ class ProcessWorker(JobWorker):
             except JobStopped:
                 attempt.end(None)
                 continue
-            began = time.monotonic()
             # If no child can be started, the job is not at fault.
             outcome: Outcome | None = Snooze()
             try:
@@ -74,17 +73,15 @@ class ProcessWorker(JobWorker):
                 self._end(attempt, outcome)
             child.prepare()
             with self._mutex:
-                self._lookahead.finished(time.monotonic() - began)
-                self._resize()
+                # A job that is taken ahead loses a delivery if this process dies, which must not be its last.
+                self._lookahead.finished(math.inf if attempt.is_last_delivery else child.duration)
+                self._places.ahead = self._lookahead.jobs
         child.retire()
-
-    def _resize(self) -> None:
-        self._places.limit = self._concurrency + self._lookahead.jobs
 
     def _stop_looking_ahead(self) -> None:
         with self._mutex:
             self._lookahead.reset()
-            self._resize()
+            self._places.ahead = 0
 
     def _admit(self, found: list[_wire.Message], acquired: _wire.Acquired, since: float) -> list[Callable[[], None]]:
         if not found:
@@ -103,13 +100,13 @@ class ProcessWorker(JobWorker):
         """`_enforce_limits` gives back what waits too long."""
 
     def _enforce_limits(self, attempts: list[Attempt], now: float, grace_end: float) -> None:
-        running = sum(attempt.began is not None and not attempt.has_ended for attempt in attempts)
-        waiting = [attempt for attempt in attempts if attempt.began is None and attempt.stopped is None and attempt is not self._suspect]
-        # The first ones only wait for a child that is being replaced.
-        late = [attempt for attempt in waiting[max(self._concurrency - running, 0) :] if attempt.arrived + MAX_WAIT <= now]
-        if late:
+        running = [now - attempt.began for attempt in attempts if attempt.began is not None and not attempt.has_ended]
+        if sum(duration >= MAX_WAIT for duration in running) == self._concurrency:
             self._stop_looking_ahead()
-        for attempt in late + (waiting if self._failure is not None else []):
+        waiting = [attempt for attempt in attempts if attempt.began is None and attempt.stopped is None and attempt is not self._suspect]
+        # A child that runs nothing is only being replaced.
+        surplus = waiting[self._places.ahead + max(self._concurrency - len(running), 0) :]
+        for attempt in waiting if self._failure is not None else [attempt for attempt in surplus if attempt.arrived + MAX_WAIT <= now]:
             attempt.stop("lock_lost", "it goes to another worker", Snooze(), None, unless_begun=True)
         super()._enforce_limits(attempts, now, grace_end)
         if self._locks.verdicts:
