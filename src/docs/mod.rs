@@ -37,6 +37,9 @@ pub mod consumers {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("queues.md"))]
 pub mod queues {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("tasks.md"))]
+pub mod tasks {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("jobs.md"))]
 pub mod jobs {}
 
