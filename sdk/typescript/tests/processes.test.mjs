@@ -8,7 +8,9 @@ import { collect, range, start, stopNodesAfterwards, until } from "./support.mjs
 
 test("only short jobs are taken ahead, and only while they keep coming", () => {
   const after = (...durations) => durations.reduce((pace, duration) => (pace.onEnd(duration, 0), pace), new Pace());
-  assert.deepEqual([after(), after(1), after(0), after(11), after(1, 1, 1000)].map((pace) => pace.ahead(2, 0)), [0, 20, 400, 0, 0]);
+  const many = (duration) => Array(1000).fill(duration);
+  const paces = [after(), after(1, 1), after(...many(1)), after(...many(0)), after(...many(11)), after(...many(1), 1000)];
+  assert.deepEqual(paces.map((pace) => pace.ahead(4, 0)), [0, 2, 38, 400, 0, 0]);
   const stalled = after(1);
   stalled.onStall();
   assert.deepEqual([after(1).ahead(2, 1001), stalled.ahead(2, 0)], [0, 0]);

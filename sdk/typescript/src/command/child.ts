@@ -61,10 +61,11 @@ function serve(workers: QueueWork[], around: JobHook | undefined, report: (error
   });
   let current: ChildExecution | undefined;
   const run = async (execution: ChildExecution) => {
+    const began = performance.now();
     const { result, stack } = await handling.run((current = execution));
     // The next job must not run beside a handler that goes on. The parent kills this process instead.
     await execution.abandoned;
-    send({ pilgrimage: "ended", result: toPlain(result), stack });
+    send({ pilgrimage: "ended", result: toPlain(result), stack, duration: performance.now() - began });
   };
   return new Promise((resolve) => {
     process.on("message", (order: ToChild) => {

@@ -20,6 +20,8 @@ export class ChildHandle implements JobProcess {
   readonly #process: ChildProcess;
   #running: { attempt: Attempt; resolve: (ending: Conclusion | Error) => void } | undefined;
   #isDoomed = false;
+  /** How long it took to send the running job, which matters for a large one. */
+  #sendTime = 0;
 
   constructor(
     terms: ChildTerms,
@@ -54,6 +56,7 @@ export class ChildHandle implements JobProcess {
     return new Promise((resolve) => {
       this.#running = { attempt, resolve };
       this.#send({ pilgrimage: "run", message: attempt.message, failures: attempt.facts.failures, isLastAttempt: attempt.job.isLastAttempt ?? false });
+      this.#sendTime = performance.now() - attempt.startedAt;
     });
   }
 
@@ -92,7 +95,7 @@ export class ChildHandle implements JobProcess {
     } else if (message?.pilgrimage === "ended") {
       this.#running = attempt.onInterrupt = undefined;
       resolve({ result: fromPlain(message.result), stack: message.stack });
-      this.onFree(performance.now() - attempt.startedAt);
+      this.onFree(this.#sendTime + message.duration);
     }
   }
 }

@@ -24,7 +24,7 @@ export type ToChild =
 export type FromChild =
   | { pilgrimage: "ready" }
   | { pilgrimage: "progress"; number: number; text: string }
-  | { pilgrimage: "ended"; result: PlainResult; stack: string | undefined };
+  | { pilgrimage: "ended"; result: PlainResult; stack: string | undefined; duration: number };
 
 type PlainResult = string | { retry: number | undefined; reason: string } | { snooze: number; wholeKey: boolean } | { reject: string };
 
