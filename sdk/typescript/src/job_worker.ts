@@ -81,8 +81,8 @@ export class JobWorker<T> extends Worker {
   #isPastGrace = false;
   #recheck: (() => void) | undefined;
   #handling: Handling<T, Attempt<T>> | undefined;
-  /** A refusal that every job would meet. It ends the worker, so that no further results are lost. */
-  #fatal: PilgrimageError | undefined;
+  /** A refusal or a crash that every job would meet. It ends the worker, so that no further results are lost. */
+  #fatal: Error | undefined;
 
   constructor(
     transport: Transport,
@@ -137,7 +137,7 @@ export class JobWorker<T> extends Worker {
         await this.transport.survive(error, signal);
       }
     }
-    await this.parts.processes?.start(this.#stopping.signal, () => this.schedule());
+    await this.parts.processes?.start(this.#stopping.signal, () => this.schedule(), (error) => this.#end(error));
   }
 
   protected override terms(): JobTerms {
@@ -231,7 +231,7 @@ export class JobWorker<T> extends Worker {
     if (!(await attempt.run(() => running))) child.kill();
     const ending = await running;
     if (attempt.isInterrupted) return { result: this.#verdictAfter(attempt.controller.signal.reason, attempt) };
-    return ending instanceof Error ? { result: this.#verdictAfter(ending, attempt) } : ending;
+    return ending instanceof Error ? { result: this.#verdictAfter(ending, attempt), stack: ending.stack } : ending;
   }
 
   /** Keeps the lock of a job whose handler has ignored its stop, so that no other attempt runs beside it. */
@@ -312,7 +312,7 @@ export class JobWorker<T> extends Worker {
     }
   }
 
-  #end(error: PilgrimageError): void {
+  #end(error: Error): void {
     this.#fatal ??= error;
     this.#stopping.abort();
   }

@@ -80,6 +80,52 @@ describe("child processes", { concurrency: 3 }, () => {
     assert.equal((await ended(jobs, neighbour)).result, "whole");
   });
 
+  test("an uncaught error fails its own job with its stack, and no later job", async (t) => {
+    const { jobs, run } = worked(t, "uncaught", "--processes 1", `
+      const forever = new Promise(() => {});
+      let release;
+      app.task("throws", { retries: 0 }, () => (setTimeout(() => { throw new RangeError("smtp down"); }), forever));
+      app.task("rejects", { retries: 0 }, () => (Promise.reject(new RangeError("smtp down")), forever));
+      app.task("sloppy", () => void new Promise((resolve) => (release = resolve)).then(() => { throw new Error("stray"); }));
+      app.task("innocent", { retries: 0 }, (_, job) => (release ? (release(), forever) : [job.attempt > 1, job.failures]));`);
+    for (const task of ["throws", "rejects"]) {
+      const { lastError, stack } = await jobs.get((await run(task)).id);
+      assert.match(lastError, /exited with code 1 after the uncaught error "RangeError: smtp down"/);
+      assert.match(stack, /^RangeError: smtp down\n.*app\.mjs/);
+    }
+    assert.equal((await run("sloppy")).state, "done");
+    assert.deepEqual((await run("innocent")).result, [true, 0]);
+  });
+
+  test("an app that ends its children ends the worker, and costs no job a retry", async (t) => {
+    const { directory, jobs, submit } = project(node, "broken", `
+      app.task("sound", { retries: 0 }, (_, job) => (process.env.BROKEN ? new Promise(() => {}) : job.failures));
+      // The first child crashes when its job arrives, and the next one as soon as it is ready.
+      const crash = () => { throw new Error("the port is taken"); };
+      if (process.env.BROKEN && process.send) {
+        const send = process.send.bind(process);
+        if (existsSync("crashed")) process.send = (...all) => (send(...all), all[0].pilgrimage === "ready" && process.nextTick(crash));
+        else process.on("message", () => (writeFileSync("crashed", ""), crash()));
+      }
+      import { writeFileSync } from "node:fs";`);
+    const id = await submit("sound");
+    const running = command(t, directory, ["work", "app.mjs", "--processes", "1"], { env: { BROKEN: "1" } });
+    assert.equal(await running.closed, 1);
+    assert.match(running.output, /"Error: the port is taken" before its first job; .* must not start a server/);
+    command(t, directory, ["work", "app.mjs", "--processes", "1"]);
+    assert.equal((await ended(jobs, id)).result, 0);
+  });
+
+  test("a job that keeps causing an error in the app's own code dies, and the worker goes on", async (t) => {
+    const { run } = worked(t, "poison", "--processes 1", `
+      let poison;
+      new Promise((resolve) => (poison = resolve)).then(() => setTimeout(() => { throw new Error("bad reply"); }));
+      app.task("poison", { retries: 0 }, () => (poison(), new Promise(() => {})));
+      app.task("next", () => "ran");`);
+    assert.match((await run("poison")).lastError, /bad reply/);
+    assert.equal((await run("next")).result, "ran");
+  });
+
   test("a process is replaced after its number of jobs, and when it dies without one", async (t) => {
     const { jobs, submit, run, running } = worked(t, "leaks", "--processes 1 --max-jobs-per-process 3", 'app.task("pid", () => process.pid);');
     const pids = await Promise.all(range(7).map(async () => (await ended(jobs, await submit("pid"))).result));

@@ -1,14 +1,16 @@
 // The program of a child process. It loads the app, and runs the jobs that its parent sends, one at a time.
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import { Worker as Thread } from "node:worker_threads";
 import { lockLost } from "../errors.js";
 import { Execution } from "../job_attempt.js";
 import { Handling, type JobHook, resultError } from "../job_handling.js";
 import { lateProgress } from "../job_output.js";
-import { Snooze } from "../outcomes.js";
+import { shortened, Snooze } from "../outcomes.js";
+import { stackTrace } from "../stack_trace.js";
 import { COMMAND, type QueueWork } from "../work_together.js";
 import { loadApp } from "./app.js";
-import { type ChildTerms, type FromChild, HAS_GROUPS, type ToChild, toPlain } from "./protocol.js";
+import { type ChildTerms, type FromChild, HAS_GROUPS, type LastWords, type ToChild, toPlain } from "./protocol.js";
 import { exit, STOP_SIGNALS } from "./stops.js";
 
 /** A thread notices that the parent has died even while a handler blocks the event loop. */
@@ -45,6 +47,21 @@ class ChildExecution extends Execution {
   }
 }
 
+/** The job that has started the current code, which may have outlived it. */
+const origin = new AsyncLocalStorage<ChildExecution>();
+let current: ChildExecution | undefined;
+
+/** Tells the parent why this process exits, so that no job fails for another's error. A monitor leaves the app's own listeners in charge. */
+function explainExit(): void {
+  let uncaught: { error: unknown; job: ChildExecution | undefined } | undefined;
+  process.on("uncaughtExceptionMonitor", (error) => (uncaught = { error, job: origin.getStore() }));
+  process.on("exit", () => {
+    const job = uncaught ? uncaught.job : origin.getStore();
+    const culprit: LastWords["culprit"] = !job ? "app" : job === current ? "running job" : "earlier job";
+    send({ pilgrimage: "exiting", culprit, ...(uncaught && { error: shortened(uncaught.error), stack: stackTrace(uncaught.error) }) });
+  });
+}
+
 /** The reason of the job's signal, as a handler gets it without processes. */
 function errorOf({ reason, name, message }: ToChild & { pilgrimage: "stop" }): Error {
   return reason === "cancelled" || reason === "lock_lost" ? lockLost(message) : Object.assign(new Error(message), { name });
@@ -59,12 +76,13 @@ function serve(workers: QueueWork[], around: JobHook | undefined, report: (error
     afterInterruption: () => new Snooze(),
     withoutValue: (execution, cause) => resultError(report, execution, cause),
   });
-  let current: ChildExecution | undefined;
   const run = async (execution: ChildExecution) => {
     const began = performance.now();
-    const { result, stack } = await handling.run((current = execution));
+    current = execution;
+    const { result, stack } = await origin.run(execution, () => handling.run(execution));
     // The next job must not run beside a handler that goes on. The parent kills this process instead.
     await execution.abandoned;
+    current = undefined;
     send({ pilgrimage: "ended", result: toPlain(result), stack, duration: performance.now() - began });
   };
   return new Promise((resolve) => {
@@ -85,6 +103,7 @@ function serve(workers: QueueWork[], around: JobHook | undefined, report: (error
 for (const name of STOP_SIGNALS) process.on(name, () => {});
 // The app's loaders and preloads are of no use to the thread.
 if (HAS_GROUPS) new Thread(WATCHDOG, { eval: true, workerData: terms.parent, execArgv: [], env: {} });
+explainExit();
 const app = await loadApp(terms.target);
 await app.work({ queues: terms.queues, [COMMAND]: { serve } });
 await app.client.close();

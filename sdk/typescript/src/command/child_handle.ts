@@ -4,8 +4,9 @@ import { type ChildProcess, fork } from "node:child_process";
 import type { Attempt } from "../job_attempt.js";
 import type { Conclusion } from "../job_handling.js";
 import type { JobProcess } from "../job_processes.js";
+import { Snooze } from "../outcomes.js";
 import { after } from "../time.js";
-import { type ChildTerms, type FromChild, fromPlain, HAS_GROUPS, type ToChild } from "./protocol.js";
+import { type ChildTerms, type FromChild, fromPlain, HAS_GROUPS, type LastWords, type ToChild } from "./protocol.js";
 import { howItEnded } from "./stops.js";
 
 const START_TIMEOUT = 120_000;
@@ -20,11 +21,14 @@ export class ChildHandle implements JobProcess {
   readonly #process: ChildProcess;
   #running: { attempt: Attempt; resolve: (ending: Conclusion | Error) => void } | undefined;
   #isDoomed = false;
+  #lastWords: LastWords | undefined;
   /** How long it took to send the running job, which matters for a large one. */
   #sendTime = 0;
 
   constructor(
     terms: ChildTerms,
+    /** Set if it replaces a child that the app's own code has ended. It then takes no job until it has shown that it lasts without one. */
+    readonly isOnTrial: boolean,
     /** Called when it can take another job. */
     private readonly onFree: (duration: number) => void,
   ) {
@@ -33,9 +37,12 @@ export class ChildHandle implements JobProcess {
     this.ended = new Promise((resolve) => {
       this.#process.on("exit", () => this.#killGroup());
       this.#process.on("error", (error) => resolve(`could not be started (${error.message})`));
-      this.#process.on("close", (code, signal) => resolve(howItEnded(code, signal)));
+      this.#process.on("close", (code, signal) => {
+        const error = this.#lastWords?.error;
+        resolve(howItEnded(code, signal) + (error === undefined ? "" : ` after the uncaught error ${JSON.stringify(error)}`));
+      });
     });
-    void this.ended.then((how) => this.#running?.resolve(Object.assign(new Error(`the job's process ${how}`), { name: "CrashError" })));
+    void this.ended.then((how) => this.#running?.resolve(this.#endingAfterCrash(how)));
     this.ready = new Promise((resolve) => {
       this.#process.on("message", (message: FromChild | null) => (message?.pilgrimage === "ready" ? resolve(true) : this.#onMessage(message)));
       void this.ended.then(() => resolve(false));
@@ -45,6 +52,11 @@ export class ChildHandle implements JobProcess {
 
   get isBusy(): boolean {
     return this.#running !== undefined;
+  }
+
+  /** Whether code that no job has started has ended it. */
+  get isEndedByApp(): boolean {
+    return this.#lastWords?.culprit === "app";
   }
 
   run(attempt: Attempt): Promise<Conclusion | Error> {
@@ -71,6 +83,12 @@ export class ChildHandle implements JobProcess {
     void this.ended.then(after(END_TIMEOUT, () => this.kill()));
   }
 
+  #endingAfterCrash(how: string): Conclusion | Error {
+    // A job can also cause an error in a connection that the app has opened. After a trial it gets the blame, or it would be snoozed for ever.
+    if (this.#lastWords?.culprit === "earlier job" || (this.isEndedByApp && !this.isOnTrial)) return { result: new Snooze() };
+    return Object.assign(new Error(`the job's process ${how}`), { name: "CrashError", stack: this.#lastWords?.stack });
+  }
+
   #killGroup(): void {
     const { pid } = this.#process;
     try {
@@ -86,6 +104,7 @@ export class ChildHandle implements JobProcess {
   }
 
   #onMessage(message: FromChild | null): void {
+    if (message?.pilgrimage === "exiting") this.#lastWords = message;
     if (!this.#running || this.#isDoomed) return;
     const { attempt, resolve } = this.#running;
     if (message?.pilgrimage === "progress") {

@@ -1,7 +1,7 @@
 // The child processes of one queue. Jobs that are taken ahead wait here and not in a child, so any child can take them, and they can go back.
 
 import type { JobProcesses } from "../job_processes.js";
-import { after, sleep } from "../time.js";
+import { after, settlesWithin, sleep } from "../time.js";
 import { ChildHandle } from "./child_handle.js";
 import { log } from "./log.js";
 import { UsageError } from "./options.js";
@@ -11,6 +11,10 @@ import type { ChildTerms } from "./protocol.js";
 /** Jobs go back if one has waited so long for a process, because another worker may be idle. */
 const WAIT_MAX = 100;
 const RESTART_BACKOFF = 1000;
+/** How long a child on trial must last without a job. */
+const TRIAL = 2000;
+
+const brokenApp = (what: string): UsageError => new UsageError(`a child process ${what}; each child imports the app's file again, so that file must not start a server`);
 
 export class Pool implements JobProcesses {
   /** Every child that has not ended. */
@@ -24,6 +28,7 @@ export class Pool implements JobProcesses {
   #cancelCheck: (() => void) | undefined;
   #stopping: AbortSignal | undefined;
   #onChange = () => {};
+  #onBroken: ((error: Error) => void) | undefined;
 
   constructor(
     private readonly terms: ChildTerms,
@@ -31,9 +36,10 @@ export class Pool implements JobProcesses {
     private readonly maxJobs: number,
   ) {}
 
-  async start(stopping: AbortSignal, onChange: () => void): Promise<void> {
+  async start(stopping: AbortSignal, onChange: () => void, onBroken: (error: Error) => void): Promise<void> {
     if (stopping.aborted) return;
     this.#stopping = stopping;
+    this.#onBroken = onBroken;
     const children = Array.from({ length: this.size }, () => this.#spawn());
     stopping.addEventListener("abort", () => {
       this.#giveBack();
@@ -41,7 +47,7 @@ export class Pool implements JobProcesses {
       this.#onChange();
     });
     for (const child of children) {
-      if (!(await child.ready) && !stopping.aborted) throw new UsageError(`a child process ${await child.ended} while it loaded the app`);
+      if (!(await child.ready) && !stopping.aborted) throw brokenApp(`${await child.ended} while it loaded the app`);
     }
     this.#onChange = onChange;
   }
@@ -95,8 +101,8 @@ export class Pool implements JobProcesses {
     next.resolve(child);
   }
 
-  #spawn(): ChildHandle {
-    const child: ChildHandle = new ChildHandle(this.terms, (duration) => this.#onFree(child, duration));
+  #spawn(isOnTrial = false): ChildHandle {
+    const child: ChildHandle = new ChildHandle(this.terms, isOnTrial, (duration) => this.#onFree(child, duration));
     this.#all.add(child);
     void child.ended.then(() => this.#all.delete(child));
     void this.#supervise(child);
@@ -104,7 +110,7 @@ export class Pool implements JobProcesses {
   }
 
   async #supervise(child: ChildHandle): Promise<void> {
-    const isReady = await child.ready;
+    const isReady = (await child.ready) && !(child.isOnTrial && (await settlesWithin(child.ended, TRIAL)));
     if (isReady) {
       this.#serving.set(child, this.maxJobs);
       this.#offer(child);
@@ -114,12 +120,13 @@ export class Pool implements JobProcesses {
     this.#idle.delete(child);
     const isRetired = isReady && !this.#serving.delete(child);
     if (isRetired || this.#isEnding()) return;
+    if (child.isOnTrial && !isReady && child.isEndedByApp) return this.#onBroken?.(brokenApp(`${how} before its first job`));
     // A job's failure says how its process has ended.
     if (!child.isBusy) {
       log(`a child process without a job ${how}`);
       await sleep(RESTART_BACKOFF, this.#closed.signal);
     }
-    if (!this.#isEnding()) this.#spawn();
+    if (!this.#isEnding()) this.#spawn(child.isEndedByApp);
   }
 
   #onFree(child: ChildHandle, duration: number): void {

@@ -24,7 +24,17 @@ export type ToChild =
 export type FromChild =
   | { pilgrimage: "ready" }
   | { pilgrimage: "progress"; number: number; text: string }
-  | { pilgrimage: "ended"; result: PlainResult; stack: string | undefined; duration: number };
+  | { pilgrimage: "ended"; result: PlainResult; stack: string | undefined; duration: number }
+  | LastWords;
+
+/** What a child sends as it exits. One that is killed sends nothing. */
+export interface LastWords {
+  pilgrimage: "exiting";
+  /** Whose code has thrown the uncaught error, or has called `process.exit`. The app's is what no job has started. */
+  culprit: "running job" | "earlier job" | "app";
+  error?: string;
+  stack?: string | undefined;
+}
 
 type PlainResult = string | { retry: number | undefined; reason: string } | { snooze: number; wholeKey: boolean } | { reject: string };
 
