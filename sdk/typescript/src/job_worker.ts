@@ -17,7 +17,7 @@ import { ACQUIRE_WAIT, type JobTerms, Worker, type WorkOptions } from "./worker.
 export type { JobHook };
 
 export interface JobWorkOptions<T = unknown> extends WorkOptions {
-  /** How long a handler may run. Then it is told to stop, and its attempt has failed. The job is not retried while the handler still runs. Default: no limit. */
+  /** How long a handler may run. Then it is told to stop, and its attempt has failed. The job is not retried while the handler still runs, unless that blocks the event loop. Default: no limit. */
   timeout?: Duration | undefined;
   /** How long running handlers may continue at a shutdown. Then they are told to stop, and their jobs are snoozed. Default: 20 s. */
   grace?: Duration | undefined;

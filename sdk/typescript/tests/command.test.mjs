@@ -20,7 +20,7 @@ describe("the command", { concurrency: 3 }, () => {
       ["work app.mjs --fast", /Unknown option '--fast'/],
       ["work app.mjs --processes 0", /--processes must be an integer from 1 to 1000, not 0/],
       ["work app.mjs --processes 2 --concurrency 2", /either --processes or --concurrency/],
-      ["work app.mjs --max-jobs-per-process 2", /needs --processes/],
+      ["work app.mjs --concurrency 2 --max-jobs-per-process 2", /needs --processes/],
       ["work app.mjs --grace 5", /--grace needs a unit, as in 5s/],
       ["work missing.mjs --reload", /there is no file .*missing\.mjs/],
       ["work app.mjs:number", /exports no app of tasks as number; .*: app\n/],
@@ -83,11 +83,11 @@ describe("the command", { concurrency: 3 }, () => {
     });
   }
 
-  test("ends at once at a second signal", async (t) => {
-    const { directory, submit } = project(node, "twice", 'app.task("wait", (_, job) => (hasBegun(), stopped(job)));');
+  test("ends at once at a second signal, by default even while a handler blocks", async (t) => {
+    const { directory, submit } = project(node, "twice", 'app.task("wait", () => (hasBegun(), block()));');
     await submit("wait");
     const running = command(t, directory, ["work", "app.mjs", "--grace", "1h"]);
-    await running.begun(1);
+    assert.notDeepEqual(await running.begun(1), [running.child.pid]);
     await until("the end", () => !running.child.kill("SIGINT"));
     assert.notEqual(await running.closed, 0);
     assert.match(running.output, /ending at once/);

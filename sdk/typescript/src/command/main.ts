@@ -20,7 +20,7 @@ async function work(options: Options): Promise<void> {
   const signal = stopSignal(options.reload);
   signal.addEventListener("abort", () => log("stopping; running jobs finish or go back to their queues"));
   const partsFor = ({ queue, isSerial }: QueueWork): JobWorkerParts => {
-    const places = isSerial ? 1 : (processes ?? concurrency ?? 1);
+    const places = isSerial ? 1 : (processes ?? concurrency);
     log(`working the queue ${queue} with ${processes ? "processes" : "concurrency"}=${places}`);
     return {
       processes: processes ? new Pool({ target, queues, queue, parent: process.pid }, places, options.maxJobsPerProcess) : undefined,

@@ -8,9 +8,10 @@ export const USAGE = `Usage: pilgrimage-client work FILE[:EXPORT] [OPTIONS]
 
 Runs the tasks of the app that FILE exports as EXPORT, or else as \`app\` or its default.
 
-  --concurrency N            Run up to N jobs of each queue at once in this process. Default: 1
+  --concurrency N            Run up to N jobs of each queue at once in this process. 1 means --processes 1.
+                             A handler that blocks the event loop holds up signals, and may run beside its retry
   --processes N              Run the jobs of each queue in N child processes, one job at a time in each.
-                             A timeout then ends any handler, and a crash fails only its own job
+                             A timeout then ends any handler, and a crash fails only its own job. Default: 1
   --max-jobs-per-process N   Replace a child process after N jobs
   --queue NAME               Work only this queue. Can be repeated. Default: all of the app's
   --grace DURATION           How long running jobs may continue at a stop. Default: 20s, and 0s with --reload
@@ -18,7 +19,7 @@ Runs the tasks of the app that FILE exports as EXPORT, or else as \`app\` or its
   --verbose                  Log each job, and not only those that fail
   --help                     Print this text
 
-SIGTERM and Ctrl-C stop the worker gracefully. A second one ends it at once.
+SIGTERM and Ctrl-C stop the worker gracefully. A second one ends it, unless its own event loop is blocked.
 For TypeScript, use Node.js 22.18 or later, or a loader: NODE_OPTIONS="--import tsx".`;
 
 /** A mistake whose message says all, so that no stack is printed. */
@@ -27,7 +28,7 @@ export class UsageError extends Error {}
 export interface Options {
   /** FILE[:EXPORT] */
   target: string;
-  concurrency: number | undefined;
+  concurrency: number;
   processes: number | undefined;
   maxJobsPerProcess: number;
   queues: string[] | undefined;
@@ -70,11 +71,14 @@ function parse(args: string[]): Options | "help" {
   const [verb, target, ...rest] = positionals;
   if (verb !== "work" || !target || rest.length > 0) throw new Error("expected `work FILE[:EXPORT]`");
   if (values.processes && values.concurrency) throw new Error("give either --processes or --concurrency, because a child process runs one job at a time");
-  if (values["max-jobs-per-process"] && !values.processes) throw new Error("--max-jobs-per-process needs --processes");
+  const concurrency = count("--concurrency", values.concurrency, 10_000) ?? 1;
+  // One job at a time gains nothing from this process, whose locks and signals a handler could block.
+  const hasChildren = concurrency === 1;
+  if (values["max-jobs-per-process"] && !hasChildren) throw new Error("--max-jobs-per-process needs --processes");
   return {
     target,
-    concurrency: count("--concurrency", values.concurrency, 10_000),
-    processes: count("--processes", values.processes, PROCESSES_MAX),
+    concurrency,
+    processes: hasChildren ? (count("--processes", values.processes, PROCESSES_MAX) ?? 1) : undefined,
     maxJobsPerProcess: count("--max-jobs-per-process", values["max-jobs-per-process"], Number.MAX_SAFE_INTEGER) ?? Infinity,
     queues: values.queue,
     grace: duration("--grace", values.grace) ?? (values.reload ? 0 : undefined),
