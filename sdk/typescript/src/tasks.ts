@@ -36,6 +36,9 @@ export type NoArgument = Record<string, never>;
 /** A schedule submits the empty object. */
 type CronFor<Input> = Record<never, never> extends Input ? unknown : { cron?: undefined };
 
+/** What can be submitted to a handler without a schema. `undefined` arrives as the empty object, so that must fit too. */
+type InputFor<Argument> = OnlyJson<Record<never, never> extends Argument ? Argument : Exclude<Argument, undefined>>;
+
 /** Below the 30 seconds after which many servers and proxies give up a request. */
 const DEADLINE = 20_000;
 
@@ -71,9 +74,9 @@ export class Tasks {
     name: string,
     options: TaskOptions & { input?: undefined } & CronFor<Argument>,
     handler: TaskHandler<Argument, Result>,
-  ): Task<OnlyJson<Argument>, AsJson<Awaited<Result>>>;
+  ): Task<InputFor<Argument>, AsJson<Awaited<Result>>>;
   /** Declares a task with the default options. */
-  task<Argument = NoArgument, Result = unknown>(name: string, handler: TaskHandler<Argument, Result>): Task<OnlyJson<Argument>, AsJson<Awaited<Result>>>;
+  task<Argument = NoArgument, Result = unknown>(name: string, handler: TaskHandler<Argument, Result>): Task<InputFor<Argument>, AsJson<Awaited<Result>>>;
   task(name: string, ...rest: [TaskOptions, TaskHandler<never, unknown>] | [TaskHandler<never, unknown>]): unknown {
     const [options, handler] = rest.length === 1 ? [{}, ...rest] : rest;
     const rules = taskRules(name, options, this.#registry.queue);

@@ -101,6 +101,13 @@ describe("declarations", () => {
       // @ts-expect-error
       sweep.submit({ days: 1 });
       app.task("prune", { cron: "@daily" }, ({ days = 7 }: { days?: number }, job) => days + job.attempt).submit();
+      const purge = app.task("purge", (days: number = 30) => days);
+      purge.submit(7);
+      // @ts-expect-error: the handler would get {}, and not its default.
+      purge.submit(undefined);
+      // @ts-expect-error
+      app.task("maybe", { retries: 1 }, (order: Order | undefined) => order?.id).submitMany([undefined]);
+      app.task("optional", (options?: { days?: number }) => options?.days).submit(undefined);
       app.task("bare", (_, job) => job.id).submit();
       app.task("hook", { onDead: (dead: DeadJob<Order>) => dead.arguments.id }, (order: Order) => order.id).submit(order);
       // @ts-expect-error: a schedule has no order to give.
