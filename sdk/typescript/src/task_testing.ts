@@ -1,12 +1,13 @@
 // Jobs in memory, for tests without a node. They are encoded and retried by the code that does so in production.
 
-import { lockLost, timeoutError } from "./errors.js";
+import { toBytes } from "./bytes.js";
+import { InvalidError, lockLost, timeoutError } from "./errors.js";
 import { Execution } from "./job_attempt.js";
 import { submitInBulk } from "./job_bulk.js";
 import { type Conclusion, Handling, type HandlingHost, resultError } from "./job_handling.js";
 import { jobId, type JobInfo } from "./job_info.js";
 import type { GetJobOptions, SubmitOptions } from "./jobs.js";
-import { parse } from "./json.js";
+import { parse, stringify } from "./json.js";
 import { Write } from "./lane.js";
 import { integer, onlyOptions } from "./options.js";
 import { outcomeOf, Retry, shortened, Snooze } from "./outcomes.js";
@@ -17,6 +18,18 @@ import { after, milliseconds, settlesWithin } from "./time.js";
 import type * as wire from "./wire.js";
 
 const ADDITIONS_MAX = 10_000;
+/** The default `max_record_bytes` of a topic. */
+const RECORD_BYTES_MAX = 4 << 20;
+
+const refusal = (status: number, code: wire.Code, message: string): InvalidError => new InvalidError(message, { code, status, outcome: "refused", retryable: false });
+
+/** Counts what a node counts: the key, the value and the headers. */
+function checkSize(topic: string, text: string): void {
+  const { key = "", value, rawHeaders } = deserialise(topic, parse(text) as wire.Record);
+  const parts = [key, typeof value === "string" ? value : stringify(value), ...rawHeaders.flat()];
+  const size = parts.reduce((sum, part) => sum + toBytes(part).length, 0);
+  if (RECORD_BYTES_MAX < size) throw refusal(413, "too_large", `the job has ${size} bytes, and a topic takes at most ${RECORD_BYTES_MAX} by default`);
+}
 
 class TestExecution extends Execution {
   readonly reported: unknown[] = [];
@@ -56,7 +69,7 @@ export class TestJobs {
   readonly #entries = new Map<string, Entry>();
   /** In the order in which they run. */
   readonly #waiting = new Set<Entry>();
-  readonly #idsByKey = new Map<string, string[]>();
+  readonly #submitsByKey = new Map<string, { request: string; ids: string[] }>();
   /** Counts the submits and snoozes, of which a task can cause any number. */
   #additions = 0;
   #draining: Promise<void> | undefined;
@@ -119,8 +132,11 @@ export class TestJobs {
 
   #add(queue: string, texts: string[], { topic = queue }: SubmitOptions, idempotencyKey: string | undefined): string[] {
     const key = idempotencyKey && `${topic} ${idempotencyKey}`;
-    const ids = (key && this.#idsByKey.get(key)) || texts.map((text) => this.#addOne(topic, text));
-    if (key) this.#idsByKey.set(key, ids);
+    for (const text of texts) checkSize(topic, text);
+    const [request, earlier] = [texts.join(), key ? this.#submitsByKey.get(key) : undefined];
+    if (earlier && earlier.request !== request) throw refusal(422, "idempotency_key_reuse", `the idempotency key ${idempotencyKey} was used for another argument or other options`);
+    const ids = earlier?.ids ?? texts.map((text) => this.#addOne(topic, text));
+    if (key) this.#submitsByKey.set(key, { request, ids });
     return ids;
   }
 

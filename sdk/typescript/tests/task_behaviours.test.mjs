@@ -124,6 +124,14 @@ function behaviours(begin) {
     const submit = async () => [await task.submit(), ...(await task.submitMany([1, 2]))].map(({ id }) => id);
     const ids = await submit();
     assert.deepEqual([await submit(), new Set(ids).size], [ids, 3]);
+    for (const other of [() => task.submit({ n: 2 }), () => task.submitMany([1, 3])]) await assert.rejects(other, { name: "InvalidError", code: "idempotency_key_reuse", status: 422 });
+  });
+
+  behaviour("a job has at most 4 MiB", async (app) => {
+    const task = app.task("big", () => {});
+    const text = "é".repeat(((4 << 20) - 'taskbig{"ab":""}'.length) / 2);
+    await task.submit({ ab: text });
+    await assert.rejects(task.submit({ abc: text }), { name: "InvalidError", code: "too_large", status: 413 });
   });
 
   behaviour("a bulk that fails midway has the handles that are stored", async (app) => {
