@@ -11,7 +11,7 @@ from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypedDict, Unpack
-from uuid import UUID
+from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
 import pilgrimage
@@ -68,6 +68,31 @@ class Login(pydantic.BaseModel):
     password: pydantic.SecretStr
 
 
+class Admin(User):
+    level: int
+
+
+@dataclass
+class Refund(Line):
+    reason: str
+
+
+class Renamed(pydantic.BaseModel):
+    user_id: int = pydantic.Field(serialization_alias="userId")
+    note: str = pydantic.Field("", validation_alias="remark")
+
+
+class Patch(pydantic.BaseModel):
+    id: UUID = pydantic.Field(default_factory=uuid4)
+    name: str | None = None
+    parts: dict[str, list["Patch"]] = {}
+
+
+@dataclass
+class Change:
+    patch: Patch
+
+
 @pytest.fixture
 def app():
     app = Tasks(Client("http://localhost"))
@@ -109,6 +134,12 @@ KEPT = [
     (Point, Point(1, date(2027, 1, 2))),
     (User, User(userId=ID)),
     (list[User] | None, [User(userId=ID)]),
+    (pydantic.HttpUrl, pydantic.HttpUrl("https://example.com/a")),
+    (pydantic.AwareDatetime, datetime(2027, 1, 2, tzinfo=UTC)),
+    (Renamed, Renamed(user_id=1, remark="a")),
+    (User | Admin, Admin(userId=ID, level=1)),
+    (list[User | Admin], [User(userId=ID), Admin(userId=ID, level=1)]),
+    (tuple[bytes, User], (b"\xff\xfe", User(userId=ID))),
     ("list[UUID]", [ID]),
     ("Hidden", "text"),
     (object, [1]),
@@ -152,6 +183,11 @@ REFUSED = [
     ("Hidden", ID, "'Hidden' is not defined.*TYPE_CHECKING"),
     (Login, Login(password="secret"), "SecretStr would arrive changed"),
     (User, {"userId": 1}, "userId"),
+    (User, Admin(userId=ID, level=1), "Admin would arrive as User"),
+    (list[Line], [Refund(ID, Decimal(1), "late")], "Refund would arrive as Line"),
+    (bytes, "abcd", "str would arrive as bytes"),
+    (pydantic.AwareDatetime, datetime(2027, 1, 2), "timezone"),
+    (pydantic.PositiveInt | User, "a", "validation error"),
     (int, "1", "Expected `int`, got `str`"),
     (int, None, "Expected `int`, got `null`"),
     (list[int], [1, "a"], r"\$\[1\]"),
@@ -167,6 +203,15 @@ def test_an_argument_that_would_not_arrive_is_refused_at_the_caller(app, hint, v
     with pytest.raises((TypeError, ValueError), match=f"(?s)argument 'value' of task 'echo': .*{problem}"):
         echo_of(app, hint, []).submit(value)
     assert not app.jobs
+
+
+def test_unset_fields_stay_unset_and_keep_their_values(app):
+    seen, patch = [], Patch(parts={"a": [Patch(name=None)]})
+    echo_of(app, Change, seen).submit(Change(patch)).get(wait=1)
+    arrived = seen[0].patch
+    assert (arrived.model_dump(), arrived.model_dump(exclude_unset=True)) == (patch.model_dump(), {"parts": {"a": [{"name": None}]}})
+    unset = {"value.patch": ["id", "name"], "value.patch.parts.a.0": ["id", "parts"]}
+    assert app.jobs[0].input == {"value": {"patch": patch.model_dump(mode="json")}, "$unset": unset}
 
 
 def test_every_kind_of_parameter_is_stored_by_name(app):

@@ -4,19 +4,30 @@ import inspect
 import sys
 import typing
 from collections.abc import Callable, Mapping
-from dataclasses import fields, is_dataclass
 from datetime import datetime
 from functools import cached_property
 from inspect import Parameter
 from pathlib import PurePath
 from types import SimpleNamespace, UnionType
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 
 from ._records import TOMBSTONE
+from ._task_pydantic import (
+    Unset,
+    adapter_of,
+    dump,
+    field_names,
+    is_pydantic,
+    load,
+    mark_unset,
+    unset_fields,
+)
 
 _SCALARS = (str, int, float, bool, type(None))
+# The member of a job's value that lists the unset fields of its models.
+_UNSET = "$unset"
 
 
 def signature_of(function: Callable[..., object]) -> inspect.Signature:
@@ -29,8 +40,8 @@ def signature_of(function: Callable[..., object]) -> inspect.Signature:
 
 
 def _to_builtin(value: Any) -> object:
-    if hasattr(type(value), "model_dump"):
-        return value.model_dump(mode="json", by_alias=True, round_trip=True)
+    if is_pydantic(type(value)):
+        return dump(value)
     # A subclass of `str`, such as Django's `SafeString`.
     if isinstance(value, str):
         return str.__str__(value)
@@ -40,8 +51,8 @@ def _to_builtin(value: Any) -> object:
 
 
 def _from_builtin(kind: Any, value: Any) -> object:
-    if hasattr(kind, "model_validate_json"):
-        return kind.model_validate_json(msgspec.json.encode(value))
+    if (adapter := adapter_of(kind)) is not None:
+        return load(adapter, value)
     # For any other class, msgspec reports that the value is no instance of it.
     return kind(value) if isinstance(kind, type) and issubclass(kind, PurePath) else value
 
@@ -83,9 +94,12 @@ def _change(sent: Any, arrived: Any, is_exact: bool) -> str | None:
     elif kind in (list, tuple):
         is_kept = isinstance(sent, list | tuple)
         parts = zip(sent, arrived, strict=False) if is_kept else ()
-    elif _field_names(sent):
-        is_kept = isinstance(sent, kind)
-        parts = [(getattr(sent, name), getattr(arrived, name)) for name in _field_names(arrived)] if is_kept else ()
+    elif (names := field_names(sent)) is not None:
+        is_kept = type(sent) is kind
+        parts = [(getattr(sent, name), getattr(arrived, name)) for name in names] if is_kept else ()
+    elif isinstance(sent, str) and kind in (bytes, bytearray, memoryview):
+        # It was read as Base64.
+        is_kept = False
     elif type(sent) is kind and kind is not datetime:
         # Such as a secret that was masked. A time in a repeated hour equals none of another zone, so times are exempt.
         return f"a value of type {kind.__name__} would arrive changed"
@@ -96,15 +110,12 @@ def _change(sent: Any, arrived: Any, is_exact: bool) -> str | None:
     return next(filter(None, (_change(before, after, is_exact) for before, after in parts)), None)
 
 
-def _field_names(value: Any) -> list[str]:
-    if is_dataclass(value):
-        return [field.name for field in fields(value)]
-    return list(getattr(type(value), "model_fields", None) or getattr(value, "__struct_fields__", ()))
+class _Hint:
+    def __init__(self, type: Any, advice: str) -> None:
+        self.type, self.advice, self._adapter = type, advice, adapter_of(type)
 
-
-class _Hint(NamedTuple):
-    type: Any
-    advice: str
+    def convert(self, plain: object) -> Any:
+        return _convert(plain, self.type) if self._adapter is None else load(self._adapter, plain)
 
 
 class Values:
@@ -133,12 +144,12 @@ class Values:
     def _hints(self) -> dict[str, _Hint]:
         hints = {name: self._resolve(parameter.annotation) for name, parameter in self.signature.parameters.items()}
         if self._star is not None and (item := hints[self._star].type) is not Any:
-            hints[self._star] = hints[self._star]._replace(type=list[item])  # type: ignore[valid-type]
+            hints[self._star] = _Hint(list[item], hints[self._star].advice)  # type: ignore[valid-type]
         return hints
 
     @cached_property
-    def _result_type(self) -> Any:
-        return self._resolve(self.signature.return_annotation).type
+    def _result(self) -> _Hint:
+        return self._resolve(self.signature.return_annotation)
 
     def _hint(self, name: str) -> _Hint:
         if name in self._named:
@@ -147,7 +158,7 @@ class Values:
             raise TypeError("the task has no such parameter")
         hint = self._hints[self._rest]
         if typing.get_origin(hint.type) is typing.Unpack:
-            return hint._replace(type=typing.get_type_hints(typing.get_args(hint.type)[0]).get(name, Any))
+            return _Hint(typing.get_type_hints(typing.get_args(hint.type)[0]).get(name, Any), hint.advice)
         return hint
 
     def misfit(self, name: str, problem: object) -> str:
@@ -165,19 +176,28 @@ class Values:
             if shadowed := self._named & (rest := given.pop(self._rest)).keys():
                 raise TypeError(self.misfit(min(shadowed), "a keyword cannot have the name of a positional parameter"))
             given |= rest
-        return {name: self._encode_one(name, value) for name, value in given.items()}
+        if _UNSET in given:
+            raise TypeError(self.misfit(_UNSET, "this name is reserved"))
+        unset: Unset = {}
+        encoded = {name: self._encode_one(name, value, unset) for name, value in given.items()}
+        return {**encoded, _UNSET: unset} if unset else encoded
 
-    def _encode_one(self, name: str, value: object) -> Any:
+    def _encode_one(self, name: str, value: object, all_unset: Unset) -> Any:
         hint = self._hint(name)
         if type(value) in _SCALARS and hint.type in (type(value), Any):
             return value
         try:
             plain = _to_builtins(value)
-            change = _change(value, _convert(plain, hint.type), hint.type is Any)
+            arrived, unset = hint.convert(plain), unset_fields(value, name)
+            mark_unset(arrived, name, unset)
+            change = _change(value, arrived, hint.type is Any)
+            if change is None and unset and not unset.items() <= unset_fields(arrived, name).items():
+                change = "the unset fields of a model would arrive as set"
         except Exception as error:
             raise TypeError(self.misfit(name, error)) from None
         if change is not None:
             raise TypeError(self.misfit(name, f"{change}; {hint.advice}"))
+        all_unset |= unset
         return plain
 
     def decode(self, value: object) -> dict[str, Any]:
@@ -187,8 +207,12 @@ class Values:
             raise TypeError(f"the arguments of task {self._task!r} must be a JSON object, not a value of type {type(given).__name__}")
         arguments = {}
         for name, plain in given.items():
+            if name == _UNSET:
+                continue
             try:
-                arguments[name] = _convert(plain, list if name == self._star and self._hints[name].type is Any else self._hint(name).type)
+                arguments[name] = _convert(plain, list) if name == self._star and self._hints[name].type is Any else self._hint(name).convert(plain)
+                if _UNSET in given:
+                    mark_unset(arguments[name], name, msgspec.convert(given[_UNSET], Unset))
             except Exception as error:
                 raise TypeError(self.misfit(name, error)) from None
         if missing := [name for name in self.required if name not in arguments]:
@@ -213,6 +237,6 @@ class Values:
 
     def decode_result(self, value: object) -> Any:
         try:
-            return _convert(value, self._result_type)
+            return self._result.convert(value)
         except Exception as error:
             raise TypeError(f"the result of task {self._task!r} does not fit its annotation: {error}") from None
