@@ -4,7 +4,7 @@ import json
 
 import pytest
 from pilgrimage import AsyncClient, AsyncTasks, Client, Reject, Retry, Snooze, Tasks
-from pilgrimage._task_rules import Rules, on_unknown, raised_deliveries
+from pilgrimage._task_rules import Rules, awaits_hook, on_unknown, raised_deliveries
 from support import ROOT
 
 CASES = json.loads((ROOT / "sdk/tasks.json").read_text())
@@ -82,6 +82,11 @@ def test_the_verdict_on_a_failure(case):
 def test_the_verdict_on_an_unknown_task(case):
     verdict = on_unknown("new", case["attempt"], case["failures"])
     assert (type(verdict), verdict.delay and verdict.delay * 1000) == (VERDICTS[case["verdict"]], case.get("delay_ms"))
+
+
+@pytest.mark.parametrize("case", CASES["letters_without_hook"], ids=str)
+def test_a_letter_waits_for_a_hook_only_for_a_while(case):
+    assert awaits_hook(case["headers"], case["attempt"]) is case["waits"]
 
 
 @pytest.mark.parametrize("case", CASES["max_deliveries"], ids=str)

@@ -86,6 +86,17 @@ def test_in_a_deploy_no_job_dies_as_unknown_and_no_schedule_is_lost(client, name
     assert "does not know the task 'report'" in caplog.text
 
 
+def test_an_old_worker_leaves_a_dead_letter_to_the_release_that_added_its_hook(client, name, caplog):
+    dead, old, new = [], Tasks(client, name, deadline=TIMEOUT), Tasks(client, name, deadline=TIMEOUT)
+    old.task(lambda: None, name="other", on_dead=dead.append)
+    old.task(lambda: 1 / 0, name="divide", retries=0)
+    handle = new.task(lambda: 1 / 0, name="divide", retries=0, on_dead=dead.append).submit()
+    with working(old):
+        wait_until(lambda: "does not know the on_dead hook of task 'divide'" in caplog.text)
+    with working(new):
+        assert wait_until(lambda: dead)[0].id == handle.id
+
+
 def test_the_tick_of_a_removed_task_is_dropped(app, client, name):
     jobs = client.jobs(name)
     id = jobs.submit({}, headers={"task": "removed", "schedule-name": f"{name}.cron.removed"})

@@ -22,6 +22,7 @@ from ._job_submits import reusable
 from ._records import Draft, RecordOptions, to_json
 from ._task_declaration import Declaration
 from ._task_handles import AsyncTaskHandle, TaskHandle, results_of
+from ._task_rules import ON_DEAD_HEADER
 from ._task_store import Store, Target
 from ._threads import finish
 from ._time import Duration, positive_seconds
@@ -99,7 +100,8 @@ class _Task(Generic[P, Returned, R]):
         deadline = positive_seconds("deadline", options.get("deadline", self._app._deadline))
         self._options: SubmitOptions = {**options, "headers": headers}
         self._to = Target(self.queue, options.get("topic", self.queue), key, deadline)
-        self._record: RecordOptions = {"key": options.get("key"), "delay": options.get("delay"), "headers": [("task", self.name), *headers]}
+        own = [("task", self.name)] if self._declaration.rules.on_dead is None else [("task", self.name), (ON_DEAD_HEADER, "true")]
+        self._record: RecordOptions = {"key": options.get("key"), "delay": options.get("delay"), "headers": [*own, *headers]}
         # Otherwise a bad key, delay or header would be blamed on the arguments.
         Draft({}, self._record, False)
 

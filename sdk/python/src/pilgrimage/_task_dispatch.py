@@ -13,7 +13,7 @@ from ._job_info import job_id
 from ._outcomes import Reject
 from ._running_job import RunningJob
 from ._task_declaration import Declaration
-from ._task_rules import DeadJob, on_unknown
+from ._task_rules import DeadJob, awaits_hook, on_unknown
 from ._task_span import TaskSpan
 from ._transport import log
 
@@ -37,7 +37,7 @@ class Dispatch:
             # The task was removed, and this is one of its last ticks.
             if isinstance(schedule := job.headers.get("schedule-name"), str) and self._is_deleted(schedule):
                 return None
-            raise self._unknown(job.task, job)
+            raise self._unknown("the task", job.task, job)
         try:
             bound = task.values.bind(task.values.decode(job.value))
         except TypeError as error:
@@ -50,8 +50,10 @@ class Dispatch:
         if headers.get("queue") != queue or letter.task is None:
             return None
         if (task := self._tasks.get(letter.task)) is None:
-            raise self._unknown(letter.task, letter)
+            raise self._unknown("the task", letter.task, letter)
         if task.rules.on_dead is None:
+            if awaits_hook(letter.headers, letter.attempt):
+                raise self._unknown("the on_dead hook of task", task.name, letter)
             return None
         arguments = letter.value
         with suppress(TypeError):
@@ -60,10 +62,10 @@ class Dispatch:
         dead = DeadJob(id, task.name, letter.key, arguments, headers.get("lapse") or headers.get("reason", ""), headers.get("stack"), int(headers["attempts"]))
         return self._call(letter, f"{task.name}.on_dead", task.rules.on_dead, (dead,), {}, lambda _: None)
 
-    def _unknown(self, task: str, job: RunningJob) -> Exception:
+    def _unknown(self, what: str, task: str, job: RunningJob) -> Exception:
         if self._warned_at + _WARNING_INTERVAL <= (now := time.monotonic()):
             self._warned_at = now
-            log.warning("this worker does not know the task %r, so job %s waits for another worker", task, job.id)
+            log.warning("this worker does not know %s %r, so job %s waits for another worker", what, task, job.id)
         return on_unknown(task, job.attempt, job.failures)
 
     def _call(self, job: RunningJob, name: str, function: Function, args: tuple[Any, ...], kwargs: dict[str, Any], encode: Callable[[object], object]) -> object:

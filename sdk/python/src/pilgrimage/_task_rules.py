@@ -1,7 +1,7 @@
 """The options of a task, and what becomes of its jobs. No I/O. `sdk/tasks.json` has the cases that all clients share."""
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, TypedDict
 
@@ -9,13 +9,17 @@ from ._outcomes import Reject, Retry, Snooze
 from ._time import Duration, option_seconds, positive_seconds
 
 DEADLINE = 20
+ON_DEAD_HEADER = "task-on-dead"
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,128}")
 _MAX_RETRIES = 998
 _MAX_BACKOFF = 7 * 86400
 # A node counts each further snooze as a failure.
 _MAX_SNOOZES = 1000
 _SNOOZE_STEP = 0.5
+# Idle old workers can take a job many times before a new one gets it.
+_SHORT_SNOOZES = 120
 _MAX_SNOOZE = 300
+_HOOK_ATTEMPTS = 240
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +103,12 @@ def on_unknown(task: str, attempt: int, failures: int) -> Snooze | Retry:
     """Old workers meet new tasks in every deploy."""
     if attempt - 1 - failures >= _MAX_SNOOZES:
         return Retry(reason=f"no worker knows the task {task!r}")
-    return Snooze(min(attempt * _SNOOZE_STEP, _MAX_SNOOZE))
+    return Snooze(min(max(attempt - _SHORT_SNOOZES, 1) * _SNOOZE_STEP, _MAX_SNOOZE))
+
+
+def awaits_hook(headers: Mapping[str, object], attempt: int) -> bool:
+    """Whether a worker without a hook leaves a dead letter to others. A deploy may have added the hook, or removed it."""
+    return headers.get(ON_DEAD_HEADER) == "true" and attempt <= _HOOK_ATTEMPTS
 
 
 def raised_deliveries(retries: Iterable[int], max_deliveries: int) -> int | None:
