@@ -1,5 +1,6 @@
 """What tasks do only with a node: deploys, schedules, dead workers, other submitters and outages."""
 
+import asyncio
 import logging
 import socket
 import subprocess
@@ -133,6 +134,16 @@ def test_on_dead_runs_after_the_last_worker_was_killed(app, node, client, name):
         wait_until(lambda: dead)
     job = dead[0]
     assert (job.id, job.arguments, job.attempts, job.error) == (handle.id, {"page": 3}, 2, handle.get().last_error)
+
+
+def test_a_hook_that_hangs_is_stopped(app, monkeypatch, caplog, slow_stops):
+    async def hangs(job):
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr("pilgrimage._tasks._HOOK_TIMEOUT", 0.05)
+    app.task(lambda: 1 / 0, name="divide", retries=0, on_dead=hangs).submit()
+    with working(app, grace=0):
+        wait_until(lambda: "exceeded its timeout of 0.05 s" in caplog.text)
 
 
 def test_each_task_has_its_own_timeout_and_backoff(app, client, name, slow_stops):

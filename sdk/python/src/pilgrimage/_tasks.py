@@ -28,6 +28,9 @@ P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
 
+# The hooks of a queue run one at a time, so one that hangs would block all others.
+_HOOK_TIMEOUT = 300
+
 
 class _App:
     def __init__(self, transport: Transport, queue: str, deadline: Duration, around: Around | None) -> None:
@@ -91,7 +94,7 @@ class _App:
         assignments = [Assignment(queue, dispatch.run_job, policy) for queue in queues]
         for queue, its_tasks in queues.items():
             if any(task.on_dead is not None for task in its_tasks):
-                assignments.append(Assignment(on_dead_queue(queue), partial(dispatch.run_letter, queue), Policy(), is_serial=True))
+                assignments.append(Assignment(on_dead_queue(queue), partial(dispatch.run_letter, queue), Policy(_HOOK_TIMEOUT), is_serial=True))
         return assignments, Setup(self.queue, tasks, queues).declare
 
 
