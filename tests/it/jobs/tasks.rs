@@ -59,12 +59,19 @@ async fn an_acquire_counts_failures_and_marks_a_job_whose_locks_keep_expiring() 
     let api = Api::of(&node);
     api.put(QUEUE, json!({"backoff": "1ms"})).await;
     api.post("/v1/topics/ai/publish", json!(1)).await;
-    for (failures, is_alone) in [(None, false), (Some(1), false), (Some(2), true)] {
-        let request = json!({"wait": "50s", "lock": "1s", "last_attempts": true});
+    let acquire = async |lock: &str| {
+        let request = json!({"wait": "50s", "lock": lock, "last_attempts": true});
         let acquired = api.call(Method::POST, ACQUIRE, request).await;
         let token = acquired["messages"][0]["token"].as_str().unwrap();
-        assert_eq!(acquired["failures"][token].as_u64(), failures);
-        assert_eq!(acquired["alone"][0] == token, is_alone, "{acquired}");
+        let failures = acquired["failures"][token].as_u64();
+        (token.to_owned(), (failures, acquired["alone"][0] == token))
+    };
+    let (token, marks) = acquire("1h").await;
+    assert_eq!(marks, (None, false));
+    let failure = json!({"release": [{"token": token, "reason": "no paper"}]});
+    api.post(ACKNOWLEDGE, failure).await;
+    for is_alone in [false, false, true] {
+        assert_eq!(acquire("1s").await.1, (Some(1), is_alone));
     }
 }
 

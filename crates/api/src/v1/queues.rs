@@ -321,11 +321,11 @@ pub struct Acquired {
     /// With `last_attempts` or `timeout`, the tokens of the deliveries after whose failure their messages are dead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub last_attempts: Vec<String>,
-    /// With either, the number of earlier deliveries that were not snoozed, by token, unless it is 0. From cluster level 10.
+    /// With either, the number of earlier deliveries that workers have released, by token, unless it is 0. From cluster level 10.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub failures: BTreeMap<String, u32>,
     /// With either, the tokens of the jobs that may be what kills their workers, and so should each run alone. Their last
-    /// lock has expired, and they have failed twice or have no further delivery. From cluster level 10.
+    /// lock has expired, and so has an earlier one, or they have no further delivery. From cluster level 10.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub alone: Vec<String>,
     /// Why no messages could be acquired, although the acknowledgements were committed.

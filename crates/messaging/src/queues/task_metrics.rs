@@ -14,6 +14,8 @@ const QUEUE_NAMES: usize = 500;
 const ALL_NAMES: usize = 2_000;
 /// No task can have this name.
 const OTHERS: &str = "(other)";
+/// The jobs of such a queue are the hooks for the dead letters of tasks, and keep their headers.
+const HOOKS_SUFFIX: &str = ".on-dead";
 /// Further queues are not counted.
 const MAX_QUEUES: usize = 2_000;
 /// The starts of deliveries, in each of two generations. Only a result removes one.
@@ -44,6 +46,9 @@ struct Table {
 
 impl Table {
     fn count(&mut self, (queue, task): Task<'_>, now: Timestamp, add: impl Fn(&mut TaskTotals)) {
+        if queue.as_str().ends_with(HOOKS_SUFFIX) {
+            return;
+        }
         if !self.queues.contains_key(queue) && self.queues.len() < MAX_QUEUES {
             self.queues.insert(queue.clone(), BTreeMap::new());
         }
@@ -141,6 +146,13 @@ impl TaskMetrics {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_hook_of_a_dead_job_does_not_count_as_its_task() {
+        let (metrics, hooks) = (TaskMetrics::default(), "q.on-dead".parse().unwrap());
+        metrics.on_dead((&hooks, "mail"), Timestamp(0));
+        assert!(metrics.all().is_empty());
+    }
 
     #[test]
     fn a_flood_of_names_is_counted_together_and_displaces_none() {

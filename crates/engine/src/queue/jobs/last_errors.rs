@@ -38,6 +38,8 @@ struct LastError {
     had_stack: bool,
     /// The attempt that has failed or, once the job is cancelled, its last one.
     attempt: u32,
+    /// How many of the message's locks have expired. A later error inherits that.
+    lapses: u32,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -57,6 +59,17 @@ impl LastErrors {
 
     pub(super) fn attempt_of(&self, id: MessageId) -> Option<u32> {
         self.by_message.get(&id).map(|it| it.attempt)
+    }
+
+    pub(super) fn lapses_of(&self, id: MessageId) -> u32 {
+        self.by_message.get(&id).map_or(0, |it| it.lapses)
+    }
+
+    /// The error that was just noted is an expired lock.
+    pub(crate) fn count_lapse(&mut self, id: MessageId) {
+        if let Some(error) = self.by_message.get_mut(&id) {
+            error.lapses += 1;
+        }
     }
 
     /// An attempt has failed. If it gave no reason, an earlier one's would pass for it.
@@ -123,6 +136,7 @@ impl LastErrors {
 
     /// Adds an error, and drops the oldest while they take more than `most_bytes`.
     fn insert(&mut self, id: MessageId, attempt: u32, text: &str, most_bytes: usize) {
+        let lapses = self.lapses_of(id);
         self.forget(id);
         let number = self
             .by_number
@@ -134,6 +148,7 @@ impl LastErrors {
             text: text.into(),
             had_stack: false,
             attempt,
+            lapses,
         };
         self.by_message.insert(id, error);
         self.bytes += ERROR_BYTES + text.len();

@@ -104,8 +104,9 @@ impl PartitionEditor<'_> {
     fn note_lapses(&mut self, offsets: Range<u64>, now: Moment) {
         for (offset, entry) in self.share.open.range(offsets) {
             if let Some(lapse) = entry.stage.lapse(now) {
-                self.agenda
-                    .note_error(self.slot.message(*offset), entry.attempt, lapse.error());
+                let id = self.slot.message(*offset);
+                self.agenda.note_error(id, entry.attempt, lapse.error());
+                self.agenda.errors.count_lapse(id);
             }
         }
     }

@@ -254,14 +254,16 @@ fn a_job_is_a_suspect_once_its_lock_expires_again_until_it_fails_in_order() {
         (lease, marks.map(|it| (it.failures, it.is_suspect)))
     };
     assert_eq!(next(&mut bed).1, None);
-    assert_eq!(next(&mut bed).1, Some((1, false)));
+    assert_eq!(next(&mut bed).1, Some((0, false)));
     let (lease, marks) = next(&mut bed);
-    assert_eq!(marks, Some((2, true)));
+    assert_eq!(marks, Some((0, true)));
     bed.snooze(&lease, 0, false).unwrap();
     let (lease, marks) = next(&mut bed);
-    assert_eq!(marks, Some((2, true)));
+    assert_eq!(marks, Some((0, true)));
+    bed.queue
+        .note_failure(lease.token, "broken", None, bed.wall);
     bed.say(lease.token, release(None)).unwrap();
-    assert_eq!(next(&mut bed).1, Some((3, false)));
+    assert_eq!(next(&mut bed).1, Some((1, false)));
 }
 
 #[test]
