@@ -7,7 +7,7 @@ use crate::support::api::list;
 use crate::support::caller::{Caller, Reply};
 use crate::support::cluster::Cluster;
 use crate::support::server::Server;
-use crate::support::{eventually, require};
+use crate::support::{Node, eventually, require};
 
 async fn declare(worker: &Caller, app: &str, crons: &[(&str, &str)]) -> Reply {
     let schedules = crons.iter().map(|it| json!({"task": it.0, "cron": it.1}));
@@ -100,4 +100,17 @@ async fn a_declaration_keeps_a_pause_and_is_refused_whole_for_a_fault_or_a_missi
         let shown = json!([described["state"], described["cron"], described["owner"]]);
         assert_eq!(shown, json!(["paused", cron, "ada"]));
     }
+}
+
+#[tokio::test]
+async fn a_renamed_app_takes_over_the_schedule_of_a_task_in_another_queue() {
+    let node = Node::start().await;
+    let worker = Caller::anonymous(&node);
+    let body = json!({"schedules": [{"task": "sweep", "cron": "0 3 * * *", "topic": "slow"}]});
+    for app in ["default", "shop"] {
+        let route = format!("/v1/queues/{app}/task-schedules");
+        worker.put(&route, body.clone()).await.ok();
+    }
+    let expected = json!([["shop.cron.sweep", "0 3 * * *"]]);
+    assert_eq!(stored(&worker).await, expected);
 }

@@ -24,6 +24,8 @@ use pilgrimage_messaging::coordinators::runner_of;
 use pilgrimage_messaging::definitions::{Owned, authorize};
 use pilgrimage_node::node::rpc::ask;
 
+/// What stands between the names of the app's queue and of the task.
+const INFIX: &str = ".cron.";
 const MAX_SCHEDULES: usize = 1_000;
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -118,7 +120,7 @@ impl UserSchedules<'_> {
         app: &GroupName,
         own: &[TaskSchedule],
     ) -> Result<SchedulesDeclared> {
-        let (schedules, prefix) = (self.schedules, format!("{app}.cron."));
+        let (schedules, prefix) = (self.schedules, format!("{app}{INFIX}"));
         let allowed = schedules.node.require(Capability::Tasks, "a task worker");
         allowed.await.map_err(GroupError::from)?;
         if MAX_SCHEDULES < own.len() {
@@ -201,9 +203,29 @@ impl UserSchedules<'_> {
         {
             return Ok(());
         }
+        if stored.is_none() {
+            self.delete_twins(name, declared).await?;
+        }
         self.put(name, &declared.settings, record_of(declared.task))
             .await?;
         self.audit_declared(format!("PUT /v1/schedules/{name}"));
+        Ok(())
+    }
+
+    /// If the app's queue is renamed, no worker declares under the old name, so a task in another queue would run twice.
+    async fn delete_twins(&self, name: &GroupName, declared: &Declared<'_>) -> Result<()> {
+        let catalog = self.schedules.node.store().catalog();
+        let suffix = format!("{INFIX}{}", declared.task);
+        for (other, text) in Definition::entries(&catalog) {
+            if other.ends_with(&suffix) && other != name.as_str() {
+                let of = Definition::parse(other, text)?;
+                if of.topic.as_str() == declared.settings.topic
+                    && of.record_json(self.schedules)? == record_of(declared.task)
+                {
+                    self.delete_abandoned(&of.name).await;
+                }
+            }
+        }
         Ok(())
     }
 
