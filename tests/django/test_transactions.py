@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 
+from asgiref.sync import sync_to_async
 from django.db import transaction
 from django.test import TestCase, TransactionTestCase
 from pilgrimage.django import app
@@ -42,6 +43,22 @@ class Behaviours:
         handle = tasks.count.submit()
         self.jobs.drain()
         self.assertEqual((handle.result(), Note.objects.count()), (1, 1))
+
+    def test_a_database_error_fails_only_its_attempt(self):
+        tasks.write_and_fail.submit()
+        handle = tasks.duplicate.submit(Note.objects.create(text="first").id)
+        tasks.write.submit("later")
+        with self.assertLogs("pilgrimage"):
+            self.jobs.drain()
+        self.assertIn("IntegrityError", handle.get().last_error)
+        self.assertEqual([note.text for note in Note.objects.order_by("id")], ["first", "before", "later", "dead"])
+
+    async def test_an_async_test_is_told_how_to_drain(self):
+        tasks.write.submit("async")
+        with self.assertRaisesMessage(RuntimeError, "await sync_to_async(jobs.drain)()"):
+            self.jobs.drain()
+        await sync_to_async(self.jobs.drain)()
+        self.assertEqual((await Note.objects.aget()).text, "async")
 
 
 class InATransaction(Behaviours, TestCase):

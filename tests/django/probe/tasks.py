@@ -5,7 +5,7 @@ import threading
 
 from asgiref.sync import sync_to_async
 from django.core.cache import caches
-from django.db import connection
+from django.db import connection, transaction
 from django.tasks import task
 from pilgrimage.django import app
 
@@ -62,6 +62,18 @@ def elsewhere():
 @app.task
 def write(text: str) -> None:
     Note.objects.create(text=text)
+
+
+@app.task(retries=1, on_dead=lambda job: write.on_commit("dead"))
+def duplicate(id: int) -> None:
+    Note.objects.create(id=id)
+
+
+@app.task(retries=0)
+def write_and_fail() -> None:
+    with transaction.atomic(durable=True):
+        write("before")
+    raise KeyError
 
 
 @app.task

@@ -6,6 +6,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from copy import deepcopy
 from dataclasses import dataclass, field
 from functools import partial
@@ -69,10 +70,12 @@ async def _call_async(handler: Callable[[], object]) -> None:
 
 
 class MemoryStore:
-    """Runs the jobs in the order in which they begin to wait. `before_step` is called before it looks at them."""
+    """Runs the jobs in the order in which they begin to wait. `before_step` is called before it looks at them, and `around` encloses each attempt."""
 
-    def __init__(self, tasks: Mapping[str, Declaration], dispatch: Dispatch, before_step: Callable[[], None], is_async: bool) -> None:
-        self._tasks, self._dispatch, self.before_step = tasks, dispatch, before_step
+    def __init__(
+        self, tasks: Mapping[str, Declaration], dispatch: Dispatch, before_step: Callable[[], None], around: Callable[[], AbstractContextManager[object]], is_async: bool
+    ) -> None:
+        self._tasks, self._dispatch, self.before_step, self._around = tasks, dispatch, before_step, around
         self._call = _call_async if is_async else _call_blocking
         self.entries: dict[str, _Entry] = {}
         self._waiting: deque[_Entry] = deque()
@@ -146,8 +149,9 @@ class MemoryStore:
         while self._waiting and not is_enough():
             if most < self._added:
                 raise RuntimeError(f"tasks have snoozed or submitted over {limit} times, and task {self._waiting[0].job['task']!r} still waits; drain(limit=) allows more")
-            if not (entry := self._waiting.popleft()).has_ended():
-                await self._run(entry)
+            with self._around():
+                if not (entry := self._waiting.popleft()).has_ended():
+                    await self._run(entry)
             self.before_step()
 
     async def _run(self, entry: _Entry) -> None:

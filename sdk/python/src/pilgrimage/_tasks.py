@@ -1,7 +1,7 @@
 """An app: named tasks that share a client and workers."""
 
 from collections.abc import Callable, Coroutine, Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from importlib import import_module
 from typing import Any, ParamSpec, Protocol, TypeVar, Unpack, overload
@@ -70,9 +70,13 @@ class _App:
     def _before_test_step(self) -> None:
         """A subclass can submit jobs before a test looks at them, and before each that it runs."""
 
+    def _around_test_attempt(self) -> AbstractContextManager[object]:
+        """A subclass can enclose each attempt that a test runs. It sees none of the task's errors."""
+        return nullcontext()
+
     @contextmanager
     def _testing(self, collected: Callable[[MemoryStore], T], is_async: bool) -> Iterator[T]:
-        store = MemoryStore(self._tasks, Dispatch(self._tasks, self._adapt, lambda _: False), self._before_test_step, is_async)
+        store = MemoryStore(self._tasks, Dispatch(self._tasks, self._adapt, lambda _: False), self._before_test_step, self._around_test_attempt, is_async)
         previous, self._store = self._store, store
         try:
             yield collected(store)

@@ -3,18 +3,19 @@
 import asyncio
 import inspect
 from collections.abc import Callable, Iterable
+from contextlib import ExitStack, suppress
 from functools import cache, partial
 from typing import Any, Unpack
 
 import django
 from asgiref.sync import async_to_sync
 from django.apps import apps
-from django.db import transaction
+from django.db import DatabaseError, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.module_loading import autodiscover_modules, import_string
 
 from .._job_handler import _check_hook
-from .._running_job import JobStopped
+from .._running_job import JobStopped, _is_on_loop
 from .._sync import Client
 from .._task_dispatch import Function
 from .._task_testing import MemoryStore
@@ -80,6 +81,21 @@ class DjangoTasks(Tasks):
         else:
             self._before_test_step()
             send()
+
+    def _around_test_attempt(self) -> ExitStack:
+        """A worker's jobs share no transaction. No error reaches these savepoints, so Django rolls one back only if its transaction is broken."""
+        if _is_on_loop():
+            raise RuntimeError("Django's tasks cannot run on an event loop; in an async test, use `await sync_to_async(jobs.drain)()`")
+        with ExitStack() as scope:
+            for connection in connections.all(initialized_only=True):
+                if connection.in_atomic_block and not connection.needs_rollback:
+                    # After an error in raw SQL, PostgreSQL refuses to release the savepoint. Django then rolls it back, and raises.
+                    scope.enter_context(suppress(DatabaseError))
+                    savepoint = transaction.atomic(connection.alias)
+                    # It must neither delay `on_commit` nor forbid `durable=True`.
+                    savepoint._from_testcase = True  # type: ignore[attr-defined]
+                    scope.enter_context(savepoint)
+            return scope.pop_all()
 
     def _before_test_step(self) -> None:
         connection = transaction.get_connection()
