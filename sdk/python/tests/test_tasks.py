@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import sys
 import threading
 import uuid
 from collections import defaultdict
@@ -75,6 +76,10 @@ class Shop:
             handles = invoice.submit_many((ID, Decimal(number)) for number in range(count))
             return [handle.id for handle in (await handles if inspect.isawaitable(handles) else handles)]
 
+        async def exit_later():
+            sys.exit(0)
+
+        self.exits = [app.task(lambda: sys.exit(0), name="exit", retries=0), app.task(exit_later, retries=0)]
         self.invoice, self.export, self.follow, self.describe, self.fan_out = invoice, export, follow, describe, fan_out
 
     async def bury(self, dead):
@@ -160,6 +165,13 @@ def test_a_rejection_is_final_and_a_hook_that_fails_is_retried(shop):
     handle = done(shop.follow.options(key="flaky hook").submit(uuid.uuid4(), ["reject"]))
     dead = shop.dead_job(handle.id)
     assert (dead.error, dead.attempts, shop.runs[handle.id]) == ("no such address", 1, [dead, dead])
+
+
+def test_sys_exit_fails_only_its_job(shop):
+    for task in shop.exits:
+        with pytest.raises(TaskFailedError, match=r"is dead: .* called sys.exit\(0\)"):
+            result(task.submit())
+    assert result(shop.fan_out.submit(0)) == []
 
 
 @pytest.mark.parametrize("step", ["object", "nan"])

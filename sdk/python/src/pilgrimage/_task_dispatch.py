@@ -23,6 +23,17 @@ _WARNING_INTERVAL = 60
 Function = Callable[..., Any]
 
 
+class _ExitFails:
+    """A task that calls a script's `main` must not stop the worker. This is a class for the same reason as `TaskSpan`."""
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        if isinstance(error, SystemExit):
+            raise RuntimeError(f"the task called sys.exit({error.code!r})") from error
+
+
 class Dispatch:
     """Its handlers return an awaitable for a coroutine function. `adapt` replaces a function before it is called."""
 
@@ -70,7 +81,7 @@ class Dispatch:
 
     def _call(self, job: RunningJob, name: str, function: Function, args: tuple[Any, ...], kwargs: dict[str, Any], encode: Callable[[object], object]) -> object:
         async def later(start: Callable[[], Awaitable[object]]) -> object:
-            with TaskSpan(name, job.id):
+            with TaskSpan(name, job.id), _ExitFails():
                 return encode(await awaited(start()))
 
         # Each job has a context of its own.
@@ -78,6 +89,6 @@ class Dispatch:
         function = self._adapt(function)
         if inspect.iscoroutinefunction(function):
             return later(lambda: function(*args, **kwargs))
-        with TaskSpan(name, job.id):
+        with TaskSpan(name, job.id), _ExitFails():
             result = function(*args, **kwargs)
         return later(lambda: result) if inspect.isawaitable(result) else encode(result)

@@ -110,7 +110,7 @@ class Backend(BaseTaskBackend):
         task_started.send_robust(type(self), task_result=result)
         try:
             value = self._app._adapt(task.func)(*([TaskContext(task_result=result)] if task.takes_context else []), *args, **kwargs)
-        except Exception as error:
+        except (Exception, SystemExit) as error:
             # A job that is snoozed or stopped may run again.
             if not isinstance(error, Snooze) and not job.stopping:
                 self._finish(result, status=TaskResultStatus.FAILED, errors=[error_of(described(error), stack_of(error))])
