@@ -14,7 +14,7 @@ def limit_seconds(limit: Duration | None) -> float:
 class Policy:
     """The policy of plain jobs: all have one timeout, and the queue's settings decide about retries.
 
-    `task` is a job's header of that name. `failures` counts its earlier deliveries that were not snoozed.
+    `task` is a job's header of that name. `failures` counts its earlier attempts that failed, without snoozes and expired locks.
     """
 
     def __init__(self, timeout: Duration | None = None) -> None:

@@ -215,7 +215,7 @@ class RunningJob(Message):
 
     @property
     def failures(self) -> int:
-        """How many earlier attempts have failed or lost their worker. Snoozes do not count. It is 0 below cluster level 10."""
+        """How many earlier attempts have failed. Snoozes and expired locks do not count. It is 0 below cluster level 10."""
         return self._attempt.failures
 
     @property
