@@ -17,6 +17,7 @@ from pilgrimage import (
     AsyncTasks,
     Client,
     DeadJob,
+    InvalidError,
     NotFoundError,
     Reject,
     Retry,
@@ -201,6 +202,15 @@ def test_many_jobs_keep_their_order(shop, name):
     with pytest.raises(TypeError, match="argument 'order'") as failure:
         done(task.submit_many([*calls, (1, 2)]))
     assert failure.value.handles == []
+
+
+def test_a_reused_key_and_an_oversized_value_are_refused(shop, name):
+    task = shop.invoice.options(key="ada", idempotency_key=name)
+    result(task.submit(ID, Decimal(1)))
+    with pytest.raises(InvalidError, match="already used for a different request"):
+        done(task.submit(ID, Decimal(2)))
+    with pytest.raises(InvalidError, match="record 1: .* max_record_bytes is 4194304"):
+        done(shop.follow.submit_many([(ID, ["ok"]), (ID, ["a" * 4 * 2**20])]))
 
 
 def test_many_results_end_at_the_first_job_without_one(shop):

@@ -44,9 +44,19 @@ async def submit_many(transport: Transport, route: str, topic: str, drafts: Iter
             with transport.writing():
                 submission = _Submission(transport, scope, route, topic, encode, deadline, awaits_endings=False)
                 results = await submission.send(records, f"{key}.{number}", trace=current_trace(), admitted=True)
+        except PilgrimageError as error:
+            _renumber(error, len(ids))
+            raise
         finally:
             scope.leave()
         ids += (_id_of(topic, result) for result in results)
+
+
+def _renumber(error: PilgrimageError, stored: int) -> None:
+    """A node counts the records of one request, but the caller those of the whole submission."""
+    if error.problem is not None and (index := error.problem.get("record")) is not None:
+        error.args = (str(error).replace(f"record {index}:", f"record {stored + index}:", 1),)
+        error.problem["record"] = stored + index
 
 
 def _full_requests(drafts: Iterable[Draft]) -> Iterator[list[bytes]]:

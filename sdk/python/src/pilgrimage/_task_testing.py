@@ -13,11 +13,11 @@ from functools import partial
 from typing import Any, cast, overload
 
 from . import _wire
-from ._errors import NotFoundError
+from ._errors import InvalidError, NotFoundError
 from ._job_handler import adapted, report
 from ._job_info import Job, decode_job, job_id
 from ._outcomes import Outcome, Reject, Retry
-from ._records import Draft, from_json
+from ._records import Draft, from_json, to_json
 from ._running_job import Attempt, _is_on_loop
 from ._task_declaration import Declaration
 from ._task_dispatch import Dispatch
@@ -28,6 +28,7 @@ from ._time import Duration, seconds
 from ._transport import path
 
 _LIMIT = 10_000
+_MAX_VALUE_BYTES = 4 * 2**20
 
 
 @dataclass(eq=False)
@@ -79,32 +80,45 @@ class MemoryStore:
         self._call = _call_async if is_async else _call_blocking
         self.entries: dict[str, _Entry] = {}
         self._waiting: deque[_Entry] = deque()
-        self._by_key: dict[tuple[str, str], str] = {}
+        self._by_key: dict[tuple[str, str], tuple[list[bytes], list[str]]] = {}
         # Counts the submissions and the snoozes, of which a task can cause any number.
         self._added = 0
         self._mutex = threading.Lock()
 
     async def submit(self, to: Target, draft: Draft) -> str:
-        record = from_json(draft.encoded(None))
-        with self._mutex:
-            if to.idempotency_key is not None and (known := self._by_key.get((to.topic, to.idempotency_key))):
-                return known
-            record |= {"topic": to.topic, "partition": 0, "offset": len(self.entries), "timestamp": _now()}
-            id, headers = job_id(to.topic, 0, record["offset"], record["timestamp"]), dict(record["headers"])
-            job: Any = {name: record[name] for name in ("key", "key_base64") if name in record}
-            job |= {"id": id, "task": headers["task"], "submitted_at": record["timestamp"]}
-            job["state"] = "delayed" if headers.keys() & {"deliver-at", "deliver-after"} else "not_reached"
-            self.entries[id] = entry = _Entry(to.queue, record, job)
-            if to.idempotency_key is not None:
-                self._by_key[to.topic, to.idempotency_key] = id
-            self._waiting.append(entry)
-            self._added += 1
-            return id
+        return self._write(to, [draft], to.idempotency_key)[0]
 
     async def submit_many(self, to: Target, drafts: Iterable[Draft], ids: list[str]) -> None:
-        # As in one request, a bad item stores nothing.
-        for number, draft in enumerate(list(drafts)):
-            ids.append(await self.submit(to._replace(idempotency_key=to.idempotency_key and f"{to.idempotency_key}.{number}"), draft))
+        if drafts := list(drafts):
+            ids += self._write(to, drafts, to.idempotency_key and f"{to.idempotency_key}.0")
+
+    def _write(self, to: Target, drafts: list[Draft], key: str | None) -> list[str]:
+        """As in one request, a bad item stores nothing."""
+        body = [draft.encoded(None) for draft in drafts]
+        records = [from_json(record) for record in body]
+        for index, record in enumerate(records):
+            if (size := len(to_json(record["value"]))) > _MAX_VALUE_BYTES:
+                raise InvalidError(f"record {index}: the value has {size} bytes, and a topic's default max_record_bytes is {_MAX_VALUE_BYTES}", "too_large", status=413, outcome="refused")
+        with self._mutex:
+            if key is None:
+                return [self._add(to, record) for record in records]
+            if (to.topic, key) not in self._by_key:
+                self._by_key[to.topic, key] = body, [self._add(to, record) for record in records]
+            first_body, ids = self._by_key[to.topic, key]
+        if first_body != body:
+            raise InvalidError("this idempotency key was already used for a different request", "idempotency_key_reuse", status=422, outcome="refused")
+        return ids
+
+    def _add(self, to: Target, record: Any) -> str:
+        record |= {"topic": to.topic, "partition": 0, "offset": len(self.entries), "timestamp": _now()}
+        id, headers = job_id(to.topic, 0, record["offset"], record["timestamp"]), dict(record["headers"])
+        job: Any = {name: record[name] for name in ("key", "key_base64") if name in record}
+        job |= {"id": id, "task": headers["task"], "submitted_at": record["timestamp"]}
+        job["state"] = "delayed" if headers.keys() & {"deliver-at", "deliver-after"} else "not_reached"
+        self.entries[id] = entry = _Entry(to.queue, record, job)
+        self._waiting.append(entry)
+        self._added += 1
+        return id
 
     def jobs(self, queue: str) -> StoredJobs:
         return self
