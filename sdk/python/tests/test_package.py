@@ -16,7 +16,8 @@ from support import ROOT, TIMEOUT
 def test_both_clients_have_the_same_methods(name):
     def methods(kind):
         found = {name: method for name, method in inspect.getmembers(kind) if name[0] != "_" or (name == "__init__" and "Client" in kind.__name__)}
-        return {name: list(inspect.signature(method).parameters.values()) for name, method in found.items()}
+        # Each kind of task takes its own kind of handle.
+        return {name: [it.replace(annotation=str(it.annotation).replace("AsyncTaskHandle", "TaskHandle")) for it in inspect.signature(method).parameters.values()] for name, method in found.items()}
 
     assert methods(getattr(pilgrimage, name)) == methods(getattr(pilgrimage, f"Async{name}"))
 
