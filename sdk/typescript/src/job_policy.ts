@@ -6,7 +6,7 @@ import type { Reject, Retry } from "./outcomes.js";
 export interface JobFacts {
   /** The header `task`. */
   task: string | undefined;
-  /** The earlier deliveries that count, which snoozed ones do not. */
+  /** The earlier attempts that have failed, without snoozes and expired locks. */
   failures: number;
 }
 

@@ -5,7 +5,7 @@ import { checkedId } from "./job_info.js";
 import type { SubmitOptions } from "./jobs.js";
 import { onlyOptions } from "./options.js";
 import { jobNotFound, type JobStore, TaskHandle } from "./task_handle.js";
-import type { TaskRules } from "./task_rules.js";
+import { HOOK_HEADER, type TaskRules } from "./task_rules.js";
 import { isPending } from "./task_values.js";
 
 export type TaskSubmitOptions = Pick<SubmitOptions, "key" | "delay" | "headers" | "idempotencyKey" | "deadline" | "topic">;
@@ -35,7 +35,7 @@ export class Task<Input = unknown, Result = unknown> {
     const headers = options.headers ?? [];
     const pairs = Symbol.iterator in headers ? [...headers] : Object.entries(headers);
     if (pairs.some(([name]) => name === "task")) throw new TypeError(`task ${this.name}: the header task is reserved for the task's name`);
-    this.#sent = { ...options, headers: [["task", this.name], ...pairs] };
+    this.#sent = { ...options, headers: [["task", this.name], ...(rules.onDead ? [[HOOK_HEADER, "true"] as const] : []), ...pairs] };
   }
 
   /** The same task with options for its submits. They add to those of an earlier call, or replace them. */

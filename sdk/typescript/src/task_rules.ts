@@ -62,6 +62,9 @@ const BACKOFF_MAX = 7 * 864e5;
 /** After this many, the node counts each snooze as a delivery. */
 const SNOOZES_MAX = 1000;
 const UNKNOWN_STEP = 500;
+/** For its first minute, an unknown job comes back often, because idle old workers take it before a busy new one. */
+const UNKNOWN_QUICK_ATTEMPTS = 120;
+const HOOK_ATTEMPTS_MAX = 240;
 const UNKNOWN_DELAY_MAX = 300_000;
 
 export function checkedQueue(queue: string): string {
@@ -123,8 +126,14 @@ export function verdictOnFailure(task: TaskRules, failures: number, retry: Retry
 /** Old workers meet new tasks in every deploy, so such a job waits for another worker without using up a delivery. */
 export function verdictOnUnknown(task: string, attempt: number, failures: number): Snooze | Retry {
   if (SNOOZES_MAX <= attempt - 1 - failures) return new Retry(undefined, { reason: `no worker knows the task ${task}` });
-  return new Snooze(Math.min(attempt * UNKNOWN_STEP, UNKNOWN_DELAY_MAX));
+  return new Snooze(Math.min(Math.max(attempt - UNKNOWN_QUICK_ATTEMPTS, 1) * UNKNOWN_STEP, UNKNOWN_DELAY_MAX));
 }
+
+/** Marks the jobs of a task with `onDead`, so that a worker of an earlier release leaves their letters to one that has the hook. */
+export const HOOK_HEADER = "task-on-dead";
+
+/** Whether a worker without the hook leaves a letter to others. After about an hour, the hook is taken to be removed. */
+export const awaitsHook = (headers: object, attempt: number): boolean => HOOK_HEADER in headers && attempt <= HOOK_ATTEMPTS_MAX;
 
 export const deliveriesFor = (task: TaskRules): number => task.retries + 2;
 

@@ -2,15 +2,18 @@
 
 import { NotFoundError } from "./errors.js";
 import type { RunningJob } from "./job_attempt.js";
+import { plainPolicy } from "./job_policy.js";
 import { pathOf } from "./options.js";
 import { Reject } from "./outcomes.js";
 import { type Registry, runTask } from "./task_registry.js";
-import { type DeadJob, verdictOnUnknown } from "./task_rules.js";
+import { awaitsHook, type DeadJob, verdictOnUnknown } from "./task_rules.js";
 import { onDeadQueue, TaskSetup } from "./task_setup.js";
 import type { Transport } from "./transport.js";
 import type { QueueWork, WorkPlan } from "./work_together.js";
 
 const WARNING_INTERVAL = 60_000;
+/** Hooks run one at a time, so one that hangs would hold up all others. */
+const HOOK_TIMEOUT = 300_000;
 
 function deadJobOf(letter: RunningJob, task: string): DeadJob {
   const header = (name: string) => {
@@ -46,6 +49,7 @@ class TaskHandlers {
   async runHook(queue: string, letter: RunningJob): Promise<void> {
     if (letter.headers["dead-letter-queue"] !== queue || letter.task === undefined) return;
     const task = this.registry.get(letter.task) ?? this.#putOff(letter, letter.task);
+    if (!task.onDead && awaitsHook(letter.headers, letter.attempt)) throw verdictOnUnknown(task.name, letter.attempt, 0);
     await task.onDead?.(deadJobOf(letter, task.name));
   }
 
@@ -85,7 +89,7 @@ export function workPlan(transport: Transport, registry: Registry, chosen: reado
   const [handlers, setup] = [new TaskHandlers(transport, registry), new TaskSetup(transport, registry)];
   const hasHooks = (queue: string) => registry.tasks.some((task) => task.queue === queue && task.onDead);
   const jobsOf = (queue: string): QueueWork => ({ queue, handler: (job) => handlers.runJob(job), policy: registry.policy });
-  const lettersOf = (queue: string): QueueWork => ({ queue: onDeadQueue(queue), handler: (letter) => handlers.runHook(queue, letter), isSerial: true });
+  const lettersOf = (queue: string): QueueWork => ({ queue: onDeadQueue(queue), handler: (letter) => handlers.runHook(queue, letter), policy: plainPolicy(HOOK_TIMEOUT), isSerial: true });
   return {
     workers: [...queues.map(jobsOf), ...queues.filter(hasHooks).map(lettersOf)],
     prepare: (signal) => setup.prepare(queues, signal),

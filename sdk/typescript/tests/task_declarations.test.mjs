@@ -7,7 +7,7 @@ import { describe, test } from "node:test";
 import { promisify } from "node:util";
 import { runInNewContext } from "node:vm";
 import { Retry, Snooze, Tasks } from "pilgrimage-client";
-import { deliveriesFor, taskRules, verdictOnFailure, verdictOnUnknown } from "./node_modules/pilgrimage-client/dist/task_rules.js";
+import { awaitsHook, deliveriesFor, taskRules, verdictOnFailure, verdictOnUnknown } from "./node_modules/pilgrimage-client/dist/task_rules.js";
 import { offlineApp, schemaLibrary, WAIT } from "./task_support.mjs";
 
 const [{ z }, v, { type }] = await Promise.all(["zod", "valibot", "arktype"].map(schemaLibrary));
@@ -36,6 +36,7 @@ describe("the rules that all clients share", () => {
       assert.deepEqual([...summary(actual), actual.reason ?? actual.message], [verdict, delay_ms, "why"]);
     }
     for (const { attempt, failures, verdict, delay_ms } of cases.unknown) assert.deepEqual(summary(verdictOnUnknown("a", attempt, failures)), [verdict, delay_ms]);
+    for (const { headers, attempt, waits } of cases.letters_without_hook) assert.equal(awaitsHook(headers, attempt), waits);
     for (const { retries, current, raised_to } of cases.max_deliveries) {
       assert.equal(Math.max(current, ...retries.map((retries) => deliveriesFor({ retries }))), raised_to ?? current);
     }

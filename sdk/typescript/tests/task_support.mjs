@@ -17,7 +17,7 @@ export const offlineApp = (options) => newApp("localhost", options, { retryFor: 
 /** Runs a worker until the test ends, or the returned function is called. */
 export function startWork(t, app, options) {
   const stop = new AbortController();
-  // A lock that expired on a loaded machine would count as a failure.
+  // A lock that expired on a loaded machine would add an attempt.
   const working = app.work({ lock: "10m", signal: stop.signal, ...options });
   const close = () => (stop.abort(), working);
   t.after(close);

@@ -47,6 +47,21 @@ describe("tasks on a node", () => {
       assert.deepEqual(await Promise.all(handles.map((handle) => handle.result(WAIT))), [[{ n: 1 }, 0], [{ n: 2 }, 0], [{}, 0]]);
     });
 
+    test("an old worker leaves a letter to the release that has added its hook", async (t) => {
+      const [old, next, dead] = [newApp(node.url, { queue: "hooked" }), newApp(node.url, { queue: "hooked", ...PATIENT }), []];
+      for (const app of [old, next]) app.task("other", { onDead() {} }, () => {});
+      const fail = () => Promise.reject(new Error("no paper"));
+      old.task("print", { retries: 0 }, fail);
+      const print = next.task("print", { retries: 0, onDead: ({ id }) => dead.push(id) }, fail);
+      const stopOld = startWork(t, old);
+      const { id } = await print.submit();
+      const letters = () => client.jobs("hooked.on-dead").list({ state: "all" });
+      await until("a second snooze", async () => (await letters()).jobs[0]?.attempt >= 2);
+      await stopOld();
+      startWork(t, next);
+      await until("the hook", () => dead.includes(id));
+    });
+
     test("jobs from other clients run, or end with the reason", async (t) => {
       const app = newApp(node.url, { queue: "raw" });
       app.task("echo", (argument) => argument);
