@@ -9,6 +9,8 @@ from harness import HOST, Server, free_port, scratch
 def valkey() -> Server:
     port = free_port()
     settings = ["--appendonly", "yes", "--appendfsync", "always", "--save", "", "--auto-aof-rewrite-percentage", "0"]
+    # Celery's caller subscribes to its results, and would be disconnected when large ones pile up.
+    settings += ["--client-output-buffer-limit", "pubsub", "0", "0", "0"]
     return Server(port, "valkey-server", "--bind", HOST, "--port", port, *settings)
 
 
