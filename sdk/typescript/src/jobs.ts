@@ -102,9 +102,12 @@ export class Jobs {
 
   async #submit(value: unknown, options: SubmitOptions): Promise<string> {
     onlyOptions(options, SUBMIT_OPTIONS);
-    const { topic = this.#queue, deadline, ...record } = options;
-    const publish = deadline === undefined && this.#replacedPublish();
-    if (publish) return jobId(topic, await publish(topic, value, record));
+    const publish = options.deadline === undefined && this.#replacedPublish();
+    if (publish) {
+      const { topic = this.#queue, ...record } = options;
+      delete record.deadline;
+      return jobId(topic, await publish(topic, value, record));
+    }
     const write = new Write(value, options);
     const token = this.#transport.callerToken();
     return await this.#sharing.submits(this.#target(options, token && (await token))).add(write);

@@ -25,7 +25,11 @@ function write(value: unknown, isOutput: boolean, depth: number): string {
   }
   if (typeof value !== "object") throw new TypeError(`${typeof value === "function" ? "a function" : String(value)} cannot be written as JSON`);
   if (depth >= DEPTH_MAX) throw new TypeError(`the value is circular, or nested more than ${DEPTH_MAX} deep`);
-  if (Array.isArray(value)) return `[${Array.from(value, (item) => write(item, isOutput, depth + 1)).join(",")}]`;
+  if (Array.isArray(value)) {
+    let items = "";
+    for (const item of value) items += `${items && ","}${write(item, isOutput, depth + 1)}`;
+    return `[${items}]`;
+  }
   const kind = Object.prototype.toString.call(value);
   if (kind !== "[object Object]") throw new TypeError(`a ${kind.slice(8, -1)} cannot be written as JSON`);
   let fields = "";

@@ -56,7 +56,10 @@ export class TaskHandle<Result = unknown> {
 
   /** The job's state, progress and result, as from `jobs.get`. The job of another task is not found. */
   async get<Progress = unknown>(options: GetJobOptions = {}): Promise<JobInfo<Result, Progress>> {
-    const job = await this.#jobs.get<Result, Progress>(this.id, options);
+    return this.#own(await this.#jobs.get<Result, Progress>(this.id, options));
+  }
+
+  #own<Job extends JobInfo>(job: Job): Job {
     // The node cannot name the task once retention has deleted the job's record.
     if ((job.task ?? this.#task) === this.#task) return job;
     throw jobNotFound(`the job ${this.id} is not one of the task ${this.#task}`);
@@ -65,7 +68,7 @@ export class TaskHandle<Result = unknown> {
   /** What the handler has returned. Throws a `TaskFailedError` if the job has ended without that, and a `TaskPendingError` if it outlasts `wait` (default: 0). */
   async result(options: Omit<GetJobOptions, "input"> = {}): Promise<Result> {
     onlyOptions(options, ["wait", "signal"]);
-    const job = await this.get(options);
+    const job = this.#own(await this.#jobs.get<Result>(this.id, options));
     if (!job.ended) throw new TaskPendingError(this.#task, job);
     if (job.result === undefined) throw new TaskFailedError(this.#task, job);
     return job.result;
