@@ -9,6 +9,7 @@ import { type Conclusion, detailOf, Handling, type JobHook, resultError } from "
 import { type JobPolicy, plainPolicy } from "./job_policy.js";
 import type { JobProcess, JobProcesses } from "./job_processes.js";
 import { described, Reject, Retry, Snooze } from "./outcomes.js";
+import type { Standby } from "./standby.js";
 import { after, type Duration, milliseconds, sleep } from "./time.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
@@ -50,6 +51,8 @@ const ISOLATION_POLL_INTERVAL = 20;
 /** How long each worker's handlers can block this thread, one after another and each within its timeout. No renewal leaves meanwhile. */
 const busyTimes = new Map<Worker, number>();
 
+const abandonedWait = (timeout: number): number => (timeout === Infinity ? ABANDONED_WAIT_MIN : Math.max(timeout, ABANDONED_WAIT_MIN));
+
 const concernsEveryJob = (error: unknown): error is PilgrimageError =>
   error instanceof AuthError || hasCode(error, "topic_not_found", "limit_reached", "conflict");
 
@@ -59,6 +62,8 @@ export interface JobWorkerParts {
   policy?: JobPolicy | undefined;
   /** They run the handler and its hook, and replace the option `concurrency`. */
   processes?: JobProcesses | undefined;
+  /** Keeps the locks while a handler blocks the event loop. */
+  standby?: Standby | undefined;
   /** Called at the end of each attempt, before the node knows of it. */
   onEnding?: ((attempt: Attempt, result: string | Verdict) => void) | undefined;
 }
@@ -158,6 +163,7 @@ export class JobWorker<T> extends Worker {
 
   protected override onFinished(held: Held): void {
     this.#attempts.delete(held);
+    this.parts.standby?.release(held);
     this.#isolation.onConfirmed(held);
   }
 
@@ -179,6 +185,7 @@ export class JobWorker<T> extends Worker {
   }
 
   protected override screen(arrivals: Held[]): Map<Held, number> {
+    for (const held of arrivals) this.parts.standby?.hold(this.path, held);
     return this.#isolation.onArrival(arrivals, performance.now(), Math.random);
   }
 
@@ -196,14 +203,16 @@ export class JobWorker<T> extends Worker {
       since = await this.renewals.check(held);
       if (held.loss || signal.aborted) return new Snooze();
     }
-    const { processes } = this.parts;
+    const { processes, standby } = this.parts;
     const child = processes && (await processes.take());
     if (processes && !child) return new Snooze();
-    held.movesDeadline = false;
+    // With a standby, a handler can get more time than the deadline allows, and this process enforces the timeout even if it is blocked.
+    held.movesDeadline = standby !== undefined;
     const attempt: Attempt<T> = new Attempt(this.transport, this.path, message, held, this.#policy, signal, (error) => this.#onProgressFailure(attempt, error));
     this.#attempts.set(held, attempt);
     this.#isolation.onBegin(held, attempt.startedAt);
-    const cancel = attempt.timeout === Infinity ? undefined : after(attempt.timeout, () => attempt.interrupt(timeoutError(attempt.timeout), "timeout"));
+    standby?.onBegin(held, attempt.timeout + STOP_TIMEOUT + abandonedWait(attempt.timeout));
+    const cancel = attempt.timeout === Infinity ? undefined : this.#enforceTimeout(attempt);
     const { result, stack } = await (child ? this.#runIn(child, attempt) : this.#handling!.run(attempt));
     cancel?.();
     held.stack = stack;
@@ -216,13 +225,26 @@ export class JobWorker<T> extends Worker {
     return isField(final) ? this.#toStore(attempt, final) : final;
   }
 
+  #enforceTimeout(attempt: Attempt): () => void {
+    const onDue = () => {
+      const excused = this.parts.standby?.excused(attempt.held);
+      const left = excused ? attempt.startedAt + attempt.timeout + excused - performance.now() : 0;
+      if (left > 0) cancel = after(left, onDue);
+      else attempt.interrupt(timeoutError(attempt.timeout), "timeout");
+    };
+    let cancel = after(attempt.timeout, onDue);
+    return () => cancel();
+  }
+
   async #runHere(attempt: Attempt<T>): Promise<unknown> {
+    const [{ standby }, { held, job }] = [this.parts, attempt];
     try {
-      return await this.handler(attempt.job);
+      return await (standby ? standby.call(held, () => this.handler(job)) : this.handler(job));
     } finally {
-      // A handler that blocks the event loop ends before its timer can fire, although the node has ended its delivery.
-      const { timeout } = attempt.held;
-      if (timeout && performance.now() - attempt.startedAt > milliseconds("timeout", timeout)) attempt.interrupt(timeoutError(attempt.timeout), "timeout");
+      standby?.onEnd(held);
+      // A handler that blocks the event loop ends before its timer can fire. Without a standby, it has failed only if the node has ended its delivery.
+      const limit = standby ? attempt.timeout + standby.excused(held) : held.timeout && milliseconds("timeout", held.timeout);
+      if (limit && performance.now() - attempt.startedAt > limit) attempt.interrupt(timeoutError(attempt.timeout), "timeout");
     }
   }
 
@@ -236,7 +258,7 @@ export class JobWorker<T> extends Worker {
 
   /** Keeps the lock of a job whose handler has ignored its stop, so that no other attempt runs beside it. */
   async #outlast({ held, timeout }: Attempt, abandoned: Promise<unknown>, retry: Retry): Promise<Verdict> {
-    const limit = timeout === Infinity ? ABANDONED_WAIT_MIN : Math.max(timeout, ABANDONED_WAIT_MIN);
+    const limit = abandonedWait(timeout);
     this.lingering++;
     const verdict = await new Promise<Verdict>((resolve) => {
       const cancel = after(limit, () => resolve(new Reject(`${retry.reason}, and its handler was still running ${limit} ms after it had ignored its signal`)));

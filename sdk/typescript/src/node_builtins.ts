@@ -1,4 +1,4 @@
-// The modules of Node.js that requests use. The package is compiled without their types.
+// The modules of Node.js that requests and the standby use. The package is compiled without their types.
 
 export interface Emitter {
   on<T>(event: string, listener: (value: T) => void): this;
@@ -15,6 +15,12 @@ export interface Outgoing extends Emitter {
   destroy(error?: Error): void;
 }
 
+export interface Thread extends Emitter {
+  postMessage(message: unknown): void;
+  unref(): void;
+  terminate(): Promise<unknown>;
+}
+
 interface HttpModule {
   Agent: new (options: object) => object;
   globalAgent: { maxSockets?: number };
@@ -27,6 +33,8 @@ interface Modules {
   "node:stream": { Readable: { toWeb(stream: Emitter): ReadableStream<Uint8Array> }; pipeline(from: Emitter, to: Emitter, onEnd: () => void): Emitter };
   "node:zlib": Record<"createUnzip" | "createBrotliDecompress", (options?: object) => Emitter> & { constants: { Z_SYNC_FLUSH: number } };
   "node:diagnostics_channel": { hasSubscribers(name: string): boolean };
+  "node:process": { env: Record<string, string | undefined> };
+  "node:worker_threads": { Worker: new (program: string, options: object) => Thread };
 }
 
 type Host = { process?: { getBuiltinModule?<Name extends keyof Modules>(name: Name): Modules[Name] } };

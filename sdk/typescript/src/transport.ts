@@ -172,6 +172,16 @@ export class Transport {
     return this.#urls[this.#current]!;
   }
 
+  get hasOwnFetch(): boolean {
+    return this.#options.fetch !== undefined;
+  }
+
+  /** What another thread needs to send JSON as this client. */
+  async access(): Promise<{ urls: string[]; headers: Record<string, string> }> {
+    const { token } = this.#options;
+    return { urls: this.#urls, headers: { ...this.#credentials(typeof token === "function" ? await token() : token), "content-type": "application/json" } };
+  }
+
   mayLimitConnections(): boolean {
     return this.#http.mayBeLimited();
   }

@@ -6,6 +6,7 @@ import type { JobPolicy } from "./job_policy.js";
 import { type JobHook, JobWorker, type JobWorkerParts, type JobWorkOptions } from "./job_worker.js";
 import { onlyOptions, pathOf } from "./options.js";
 import { onAbort } from "./signals.js";
+import { Standby } from "./standby.js";
 import type { Transport } from "./transport.js";
 
 export interface QueueWork {
@@ -52,16 +53,19 @@ export async function workTogether(transport: Transport, consumers: Consumers, p
       if (!(signal.aborted && error === signal.reason) && !(ended.signal.aborted && error === ended.signal.reason)) errors.push(error);
       stop.abort();
     };
-    const work = async (each: QueueWork) => {
-      const worker = new JobWorker(transport, pathOf("queues", each.queue), each.handler, { policy: each.policy, ...command?.partsFor(each) });
+    const work = async (each: QueueWork, parts: JobWorkerParts) => {
+      const worker = new JobWorker(transport, pathOf("queues", each.queue), each.handler, { policy: each.policy, ...parts });
       await worker.run({ ...options, concurrency: each.isSerial ? 1 : options.concurrency, signal });
     };
     if (outer.aborted) return;
     onAbort(outer, () => stop.abort());
     await plan.prepare?.(signal).catch(fail);
     if (!signal.aborted) {
+      const parts = workers.map((each) => command?.partsFor(each));
+      const standby = parts.some((each) => each?.processes) ? undefined : await Standby.start(transport, command !== undefined);
       const beside = plan.beside?.(ended.signal).catch(fail);
-      await Promise.all(workers.map((each) => work(each).catch(fail)));
+      await Promise.all(workers.map((each, index) => work(each, { ...parts[index], standby }).catch(fail)));
+      standby?.close();
       ended.abort();
       await beside;
     }

@@ -9,7 +9,8 @@ export const USAGE = `Usage: pilgrimage-client work FILE[:EXPORT] [OPTIONS]
 Runs the tasks of the app that FILE exports as EXPORT, or else as \`app\` or its default.
 
   --concurrency N            Run up to N jobs of each queue at once in this process. 1 means --processes 1.
-                             A handler that blocks the event loop holds up signals, and may run beside its retry
+                             A handler that blocks the event loop keeps its job, but holds up other jobs and signals.
+                             If it outlasts its timeout by a minute, or by the timeout if that is longer, the process ends
   --processes N              Run the jobs of each queue in N child processes, one job at a time in each.
                              A timeout then ends any handler, and a crash fails only its own job. Default: 1
   --max-jobs-per-process N   Replace a child process after N jobs
