@@ -5,7 +5,7 @@ import math
 import threading
 
 import pytest
-from pilgrimage import Client, _suspects
+from pilgrimage import Client, Tasks, _suspects
 from pilgrimage._quarantine import QUARANTINE
 from programs import program
 from support import ROOT, TIMEOUT, running, wait_until
@@ -116,6 +116,44 @@ def test_a_job_whose_handler_ignores_its_timeout_is_retried_only_when_that_ends(
         hung.may_end.set()
         job = jobs.get(id, wait=TIMEOUT)
     assert (job.state, job.attempt) == ("done", 2)
+
+
+@pytest.mark.parametrize("kind", ["", "Async"])
+def test_a_coroutine_that_times_out_is_retried_only_when_its_threads_end(node, client, name, tmp_path, kind):
+    client.queue(name).configure(lock="1h")
+    (tmp_path / "shop.py").write_text(f"""
+import asyncio, os, time, pilgrimage
+pilgrimage._job_worker._STOP_TIMEOUT = 0
+app = pilgrimage.{kind}Tasks(pilgrimage.{kind}Client({node.url!r}), {name!r})
+ended = []
+
+def block(file, job):
+    if job is not None:
+        job._attempt.began -= 3600
+    while not os.path.exists(file):
+        time.sleep(0.02)
+    ended.append(file)
+
+@app.task(timeout="1h", backoff="1ms")
+async def charge():
+    if (job := app.current_job()).failures == 0:
+        asyncio.get_running_loop().run_in_executor(None, block, "second", None)
+        await asyncio.to_thread(block, "first", job)
+    return ended
+
+@app.task
+async def probe():
+    return ended
+""")
+    app = Tasks(client, name, deadline=TIMEOUT)
+    handle, probe = app.task(lambda: None, name="charge").submit(), app.task(lambda: None, name="probe")
+    with program(tmp_path, "-m", "pilgrimage", "work", "shop:app"):
+        wait_until(lambda: "ignores its stop" in (tmp_path / "output").read_text())
+        (tmp_path / "first").touch()
+        wait_until(lambda: probe.submit().result(TIMEOUT) == ["first"])
+        assert handle.get().state == "in_flight"
+        (tmp_path / "second").touch()
+        assert handle.result(TIMEOUT) == ["first", "second"]
 
 
 def test_a_job_whose_handler_never_ends_is_rejected(client, name, work, hung):

@@ -16,6 +16,7 @@ from typing import Any
 from ._errors import PilgrimageError
 from ._job_policy import limit_seconds
 from ._tasks import AsyncTasks, Tasks
+from ._thread_calls import note_thread_calls
 from ._transport import log
 
 _WORK_OPTIONS = ("queues", "concurrency", "processes", "max_jobs_per_process", "grace")
@@ -124,6 +125,7 @@ async def _until_signal(work: Coroutine[Any, Any, None]) -> None:
     """The first cancellation lets running jobs finish, and the second gives them back. asyncio does the same for Ctrl-C."""
     task, loop = asyncio.current_task(), asyncio.get_running_loop()
     assert task is not None
+    note_thread_calls(loop)
     if signal.getsignal(signal.SIGTERM) is signal.SIG_DFL:
         signal.signal(signal.SIGTERM, lambda *_: loop.is_closed() or loop.call_soon_threadsafe(task.cancel))
     await work

@@ -15,6 +15,7 @@ from ._forks import halt_if_inherited, new_thread
 from ._lifetime import CALLERS
 from ._records import Record
 from ._signals import SHUTDOWN, in_main_thread
+from ._thread_calls import note_thread_calls
 from ._threads import PerProcess, Threads, finish, in_thread
 from ._trace import RecordTrace
 from ._transport import STOP_CHECK_INTERVAL, Transport
@@ -402,6 +403,7 @@ class ThreadRunner(Runner):
 
 def _start_loop() -> asyncio.AbstractEventLoop:
     loop = asyncio.new_event_loop()
+    note_thread_calls(loop)
 
     def serve() -> None:
         while True:

@@ -7,6 +7,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Generator
+from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import Context, copy_context
 from dataclasses import dataclass, field
@@ -19,6 +20,7 @@ from ._job_values import output_json
 from ._outcomes import Outcome
 from ._records import Message, decode_message
 from ._stacks import present_traceback
+from ._thread_calls import THREAD_CALLS
 
 _BUFFER_BYTES = 2**20
 _MAX_VALUES = 10_000
@@ -79,6 +81,7 @@ class Attempt:
         self._task: asyncio.Task[Any] | None = None
         self._thread, self._has_failure = 0, False
         self._pending: object = None
+        self._thread_calls: set[Future[Any]] = set()
 
     @property
     def label(self) -> str:
@@ -106,6 +109,7 @@ class Attempt:
                 pending.close()
             self._check()
             self._task, self._thread, self._pending = asyncio.current_task(), threading.get_ident(), pending
+        THREAD_CALLS.set(self._thread_calls)
 
     def traceback(self) -> TracebackType | None:
         return present_traceback(self._thread, self._pending)
@@ -132,9 +136,15 @@ class Attempt:
         return True
 
     def end(self, outcome: Outcome | None) -> None:
+        """After a timeout, the attempt lasts as long as the calls that its coroutine has left in threads."""
         with self._mutex:
-            self.has_ended, self.outcome = True, outcome if self.stopped is None else self.stopped.outcome
-        self._announce()
+            calls = list(self._thread_calls) if self.stopped is not None and self.stopped.reason == "timeout" else []
+            if (running := next((call for call in calls if not call.done()), None)) is None:
+                self.has_ended, self.outcome = True, outcome if self.stopped is None else self.stopped.outcome
+        if running is None:
+            self._announce()
+        else:
+            running.add_done_callback(lambda _: self.end(outcome))
 
     def add(self, value: bytes) -> None:
         with self._mutex:
