@@ -1,12 +1,14 @@
 """Retries, failover and credentials."""
 
 import asyncio
+import gc
 import json
 import os
 import socket
 import ssl
 import subprocess
 import time
+import weakref
 
 import httpx
 import pytest
@@ -25,6 +27,22 @@ def port():
 
 def problem(status, code, outcome, retryable, **headers):
     return status, headers, json.dumps({"status": status, "code": code, "detail": code, "outcome": outcome, "retryable": retryable}).encode()
+
+
+def test_the_bodies_of_a_request_are_freed_without_a_garbage_collection(node):
+    seen = []
+
+    async def request(client):
+        await client._transport.request("GET", "/v1/topics", observe=lambda response: seen.append(weakref.ref(response)))
+
+    gc.disable()
+    try:
+        with Client(node.url) as client:
+            asyncio.run(request(client))
+        asyncio.run(request(AsyncClient(node.url)))
+        assert [seen[0](), seen[-1]()] == [None, None]
+    finally:
+        gc.enable()
 
 
 def test_a_lost_response_doubles_and_skips_nothing(node, client, name):

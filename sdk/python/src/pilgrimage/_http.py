@@ -19,7 +19,7 @@ from typing import Any, NamedTuple, Protocol
 import httpx
 
 from ._scopes import Scope, TaskSignal, ThreadScopes
-from ._streams import AsyncStream, BlockingStream, Stream, WholeStream
+from ._streams import AsyncStream, BlockingStream, Stream, WholeStream, untied
 from ._threads import PerProcess, finish, in_thread
 
 # The first request would import these. If a producer's thread did so during a fork, the child would wait for it for ever.
@@ -136,7 +136,7 @@ class BlockingHttp:
             client.close()
             raise
         connections.release(client)
-        return response
+        return untied(response)
 
     async def open(self, request: Request) -> Stream:
         connections = self._connections.get()

@@ -99,7 +99,7 @@ class _Submission:
         if not self._transport.may_share():
             return await append(self._transport, self._topic_route, records, self._encode, key, extra_headers=self._as_jobs, **options)
         try:
-            return await self._post(b'{"jobs":%b}' % json_list(records), idempotency_key=key, has_records=True, **options)
+            return await self._post(json_list(records, b'{"jobs":', b"}"), idempotency_key=key, has_records=True, **options)
         except PilgrimageError as error:
             if error.code in ("method_not_allowed", "route_not_found") or (error.problem is None and error.status in (200, 403, 404, 405, 501)):
                 name_needed_version(error, ", and share=False if a proxy or a mock lacks this route")

@@ -3,6 +3,7 @@
 import re
 import time
 from collections.abc import Awaitable, Sequence
+from functools import partial
 
 import httpx
 
@@ -10,8 +11,7 @@ from ._errors import PilgrimageError, UnavailableError
 from ._http import Request
 from ._job_feeds import _FEED_IDS, SHORT_WAIT, Feed, Feeds, Next, Waiter, until_merge
 from ._job_info import Job, decode_job, job_route
-from ._job_lines import first_ids
-from ._records import from_json
+from ._job_lines import JobLines, first_ids
 from ._scopes import Scope
 from ._time import duration_text
 from ._transport import STOP_CHECK_INTERVAL, Query, Transport
@@ -29,24 +29,26 @@ async def ended_jobs(transport: Transport, route: str, ids: Sequence[str], deadl
     for first in range(0, len(ids), _FEED_IDS):
         pending = dict.fromkeys(ids[first : first + _FEED_IDS])
         while pending:
-            wait = min(max(deadline - time.monotonic(), 0), _LONG_WAIT)
+            wait, lines = min(max(deadline - time.monotonic(), 0), _LONG_WAIT), JobLines()
             try:
+                send = partial(lines.open, transport, wait)
                 response = await transport.request(
-                    "POST", f"{route}/jobs", {"ids": list(pending)}, query={"wait": duration_text(wait)}, timeout=wait + transport.timeout, retry_for=0
+                    "POST", f"{route}/jobs", {"ids": list(pending)}, query={"wait": duration_text(wait)}, timeout=wait + transport.timeout, retry_for=0, send=send
                 )
-                lines = [from_json(line) for line in response.content.split(b"\n") if line]
-            except ValueError:
-                return ended
+                first_ids(response, lines.first)
+                # The whole response would hold each result several times.
+                while arrived := await lines.read():
+                    for line, _ in arrived:
+                        if "job" in line and (job := decode_job(line["job"])).ended:
+                            ended[job.id] = job
+                            pending.pop(job.id, None)
+                        elif "problem" in line and not line["problem"]["retryable"]:
+                            return ended
             except PilgrimageError as error:
                 if not error.retryable:
                     return ended
-                lines = []
-            for line in lines:
-                if "job" in line and (job := decode_job(line["job"])).ended:
-                    ended[job.id] = job
-                    pending.pop(job.id, None)
-                elif "problem" in line and not line["problem"]["retryable"]:
-                    return ended
+            finally:
+                await lines.close()
             if not pending or deadline <= time.monotonic():
                 break
             # A node that shuts down responds at once.

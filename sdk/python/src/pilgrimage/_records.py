@@ -5,7 +5,7 @@ import json
 import re
 from base64 import b64decode, b64encode
 from binascii import b2a_base64
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from decimal import Decimal
@@ -193,8 +193,11 @@ def _decode_header(name: str, value: str) -> tuple[str, str | bytes]:
     return name, value
 
 
-def json_list(records: Iterable[bytes]) -> bytes:
-    return b"[%b]" % b",".join(records)
+def json_list(records: Sequence[bytes], before: bytes = b"", after: bytes = b"") -> bytes:
+    """One join makes it with the text around it, because each copy of a large body costs about as much as encoding it."""
+    parts = [b","] * (2 * len(records) - 1)
+    parts[::2] = records
+    return b"".join([before, b"[", *parts, b"]", after])
 
 
 def _fields(topic: str, record: _wire.Record) -> tuple[str, int, int, int, str | bytes | None, Any, list[tuple[str, str | bytes]]]:

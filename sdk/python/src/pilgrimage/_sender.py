@@ -57,7 +57,7 @@ async def append_counting(
     transport: Transport, route: str, records: list[bytes], encode: bool, key: str, *, expected_offset: int | None, **options: Any
 ) -> tuple[list[_wire.Position], str]:
     """Also returns the header that has the number of partitions."""
-    body = b'{"records":%b}' % json_list(records)
+    body = json_list(records, b'{"records":', b"}")
     response = await transport.request(
         "POST", f"{route}/records", body, query={"encode": encode, "expected_offset": expected_offset}, idempotency_key=key, has_records=True, **options
     )

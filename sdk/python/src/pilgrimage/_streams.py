@@ -16,11 +16,17 @@ class Stream(Protocol):
     async def close(self) -> None: ...
 
 
+def untied(response: httpx.Response) -> httpx.Response:
+    """For a response that has been read. httpx leaves it in a cycle with its stream, so both bodies would stay in memory until a garbage collection."""
+    response.stream = httpx.ByteStream(b"")
+    return response
+
+
 class WholeStream:
     """A response that has been read at once, as every refusal is."""
 
     def __init__(self, response: httpx.Response) -> None:
-        self.response, self._rest = response, response.content
+        self.response, self._rest = untied(response), response.content
 
     async def read(self) -> bytes:
         rest, self._rest = self._rest, b""
@@ -47,6 +53,7 @@ class BlockingStream:
             raise
         if not chunk and self._client is not None:
             self._client = None
+            untied(self.response)
             self._release(client)
         return chunk
 
@@ -75,6 +82,7 @@ class AsyncStream:
             raise
         if not chunk and self._client is not None:
             self._client = None
+            untied(self.response)
             await self._release(client)
         return chunk
 
