@@ -86,7 +86,7 @@ struct Submit {
     /// The task that runs the job.
     #[arg(long, value_name = "NAME", value_parser = parse_task)]
     task: Option<String>,
-    /// Format of VALUE. Default: text, or json with --task.
+    /// Default: text, or json for a task.
     #[arg(long, value_enum, ignore_case = true)]
     format: Option<Format>,
     /// The job's key, such as its customer.
