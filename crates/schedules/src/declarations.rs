@@ -124,12 +124,12 @@ mod tests {
             vec![(1, 10), (2, 20), (3, 30)],
         );
         assert_eq!(declare(table, &old, 0), (old.to_vec(), false));
-        for now in (10..200).step_by(20) {
-            assert_eq!(declare(table, &new, now).0, both);
-            assert_eq!(declare(table, &old, now + 10).0, both);
+        for time in (10..200).step_by(20) {
+            assert_eq!(declare(table, &new, time).0, both);
+            assert_eq!(declare(table, &old, time + 10).0, both);
         }
-        for now in [220, 240] {
-            assert_eq!(declare(table, &new, now), (both.clone(), true));
+        for time in [220, 240] {
+            assert_eq!(declare(table, &new, time), (both.clone(), true));
         }
         assert_eq!(declare(table, &new, 260), (new.to_vec(), true));
         // A rollback is the newest release.

@@ -74,6 +74,7 @@ pub(super) const PURE: &[&str] = &[
     "crates/tier/src/envelope.rs",
     "crates/tier/src/manifest.rs",
     "crates/tier/src/names.rs",
+    "crates/schedules/src/declarations.rs",
     "crates/schedules/src/timetable.rs",
     "crates/mirror/src/committed.rs",
     "crates/mirror/src/cursor.rs",
@@ -257,6 +258,10 @@ pub(super) const LOCKS: &[(&str, usize)] = &[
     // The queues that are full: acquires note them, and the node's report lists them.
     ("crates/messaging/src/queues/full.rs", 1),
     ("crates/messaging/src/queues/wait_times.rs", 1),
+    // The totals of tasks: acquires, results and dead letters each add their own.
+    ("crates/messaging/src/queues/task_metrics.rs", 1),
+    // The schedules that workers have declared: each declaration adds its own, and reads the others.
+    ("crates/schedules/src/lib.rs", 2),
     // The queues that were just told of a refused worker: each refusal checks it.
     ("crates/messaging/src/queues/refused_workers.rs", 1),
     // The last delay that a queue has ignored: reads note it, and the node's report shows it.
