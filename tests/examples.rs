@@ -78,8 +78,8 @@ fn every_example_is_run_here() {
     let source = std::fs::read_to_string(dir.join("tests/examples.rs")).unwrap();
     for entry in std::fs::read_dir(dir.join("examples")).unwrap() {
         let path = entry.unwrap().path();
-        // These are Python programs, which `tests/it/cli/guides.rs` and `tests/it/clients/` run.
-        if ["billing", "jobs", "live_page", "shop"]
+        // These are programs in Python and JavaScript, which `tests/it/cli/guides.rs` and `tests/it/clients/` run.
+        if ["billing", "django", "express", "jobs", "live_page", "shop"]
             .iter()
             .any(|it| path.ends_with(it))
         {
