@@ -41,7 +41,7 @@ impl Queue {
         }
     }
 
-    /// Whether a submission has created it, and nothing has changed it since. It then stores nothing that would be lost
+    /// Whether a submission has created it, and only scans have changed it since. It then stores nothing that would be lost
     /// if its first worker or a `PUT` replaced it.
     pub fn is_provisional(&self) -> bool {
         self.is_provisional

@@ -100,6 +100,20 @@ pub enum Step {
     Noted(Box<Note>),
 }
 
+impl Step {
+    /// Whether a scan takes it, so that a queue that starts over would take it again.
+    pub(crate) fn follows_from_log(&self) -> bool {
+        matches!(
+            self,
+            Self::Kept(..)
+                | Self::Redriven(_)
+                | Self::Parked
+                | Self::Expired
+                | Self::Ended(Outcome::Replaced | Outcome::Excluded)
+        )
+    }
+}
+
 /// Why a message is dead.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

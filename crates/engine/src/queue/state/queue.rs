@@ -306,7 +306,10 @@ impl Queue {
     /// Takes in a change: the fold. One that does not fit the state is passed over.
     pub fn apply(&mut self, change: &Change, now: u64) {
         let now = Moment(now);
-        self.is_provisional &= matches!(change, Change::Followed(..) | Change::Unfollowed(_));
+        self.is_provisional &= matches!(
+            change,
+            Change::Followed(..) | Change::Unfollowed(_) | Change::Moved(_) | Change::Parking(..)
+        );
         match change {
             Change::Moved(moves) => return self.move_all(moves, now),
             Change::Prepared(id, prepared) => return self.hold(*id, prepared, now),
@@ -412,11 +415,9 @@ impl Queue {
             }
             editor.settle();
         }
-        if moves
-            .iter()
-            .flat_map(|it| &it.1)
-            .any(|it| it.0.notes_retry())
-        {
+        let mut steps = moves.iter().flat_map(|it| &it.1).map(|it| &it.0);
+        self.is_provisional = self.is_provisional && steps.clone().all(Step::follows_from_log);
+        if steps.any(Step::notes_retry) {
             self.limit_retries();
         }
         if let Some(claim) = &mut self.agenda.claim {

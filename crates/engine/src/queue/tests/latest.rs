@@ -204,3 +204,25 @@ fn a_letter_that_is_cancelled_before_its_scan_leaves_the_message_of_its_key() {
     bed.write(vec![cancelled]);
     assert_eq!(bed.taken(9), [(message, 1)]);
 }
+
+#[test]
+fn a_scan_leaves_a_queue_provisional_and_a_cancellation_does_not() {
+    let mut bed = bed();
+    bed.queue.mark_provisional();
+    bed.shadow = bed.queue.clone();
+    append(&mut bed, 1, 0, false, false);
+    let offset = Offset(append(&mut bed, 1, 0, false, false));
+    let reservation = bed.queue.reserve_scans(false, bed.now).unwrap();
+    let found = vec![Some(bed.logs[0].read(&reservation.reads[0]))];
+    bed.acquire(&(reservation, found));
+    assert!(!bed.written.is_empty() && bed.queue.is_provisional());
+    let (topic, partition) = (TOPIC, P0);
+    let position = Position {
+        topic,
+        partition,
+        offset,
+    };
+    let (_, changes) = bed.queue.cancel(position, bed.now).unwrap();
+    bed.write(changes);
+    assert!(!bed.queue.is_provisional());
+}
