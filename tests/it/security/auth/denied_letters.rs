@@ -77,6 +77,8 @@ async fn no_way_of_reading_shows_the_letters_of_a_denied_topic() {
     let body = polled.success().body;
     assert!(body.contains("order") && !body.contains("salary"), "{body}");
 
+    // Shortly after its start, a node covers whichever topic a queue names for its letters.
+    admin.delete("/v1/queues/mailer").await.success();
     admin.delete("/v1/topics/failed?force=true").await.success();
     admin.topic("failed", &["harmless"]).await;
     assert_eq!(analyst.read("failed").await.values(), ["harmless"]);
