@@ -1,12 +1,14 @@
 // One job of a queue: its state, its input, its progress as it is reported, and its result or error.
+// The node follows a replaced job or a parent to its successor, so the page shows that one, and says so.
 
 import { formDialog } from "./dialog.js";
 import { button, copyText, denied, failure, h, notice, poll, sentence, setText, stateDot, toast } from "./dom.js";
 import { count, span, time } from "./format.js";
 import { ID_FORMAT, cancelJob, decodeJob, followJob, hasEnded, isTemporary, parseId, readJob } from "./job_api.js";
+import { childrenCard } from "./job_children.js";
 import { progressCard } from "./job_progress.js";
 import { mayRetry, retryDialog } from "./job_retry.js";
-import { jobKey, jobState, jobValue, toSeconds } from "./job_table.js";
+import { expiryOf, jobKey, jobState, jobValue, toSeconds } from "./job_table.js";
 import { jobHref, mayOpenJobs, positionLink, traceHref } from "./links.js";
 import { queueHref } from "./queues.js";
 import { valuePart } from "./record.js";
@@ -21,6 +23,9 @@ const POLL_MS = 2000;
 /** @type {(id: string) => HTMLElement[]} An id that wraps between its numbers. */
 const idParts = (id) => id.split(/(?=:)/).map((part) => h("span", { class: "id-part" }, part));
 
+/** @type {(queue: string, id: string, kind: string) => HTMLElement} */
+const jobLink = (queue, id, kind) => h("a", { class: kind, href: jobHref(queue, id) }, idParts(id));
+
 /** @type {(ms: number) => string} The clocks of two nodes may differ. */
 const duration = (ms) => (ms < 1000 ? `${Math.max(0, ms)} ms` : span(ms));
 
@@ -30,11 +35,15 @@ const duration = (ms) => (ms < 1000 ? `${Math.max(0, ms)} ms` : span(ms));
  * @param {NonNullable<ReturnType<typeof parseId>>} place
  */
 function factsOf(queue, job, place) {
-  const { task, started_at: started, ended_at: ended, retried_as: copy } = job;
+  const { task, started_at: started, ended_at: ended, retried_as: copy, unique, priority, parent } = job;
+  const expiry = expiryOf(job);
   const trace = h("a", { href: traceHref(place.topic, { position: `${place.partition}:${place.offset}` }) }, "Trace");
   const rows = [
     ["Task", task !== undefined && h("a", { href: `${queueHref(queue)}?${new URLSearchParams({ "job-task": task })}` }, task)],
     ["Key", jobKey(job, place.topic) ?? "None"],
+    ["Unique name", unique],
+    ["Priority", priority],
+    ["Parent", parent !== undefined && parent !== job.id && jobLink(queue, parent, "parent")],
     ["Record", h("span", { class: "row" }, positionLink(place), trace)],
     ["Submitted", time(place.timestamp)],
     ["Started", started !== undefined && time(started)],
@@ -42,9 +51,25 @@ function factsOf(queue, job, place) {
     ["Ran for", started !== undefined && ended !== undefined && duration(ended - started)],
     ["Attempt", job.attempt !== undefined && count(job.attempt)],
     ["Due", job.due !== undefined && toSeconds(time(job.due))],
-    ["Retried as", copy !== undefined && h("a", { class: "retried-as", href: jobHref(queue, copy) }, idParts(copy))],
+    ["Expiry", expiry !== undefined && toSeconds(time(expiry))],
+    ["Retried as", copy !== undefined && jobLink(queue, copy, "retried-as")],
   ];
   return rows.filter(([, value]) => value).map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value)));
+}
+
+/** @type {(queue: string, job: Job) => HTMLElement[]} */
+function successorNotice(queue, { successor, children }) {
+  if (successor === undefined) return [];
+  const why = children === undefined ? "A newer job with the same unique name has replaced this one." : "This job has spawned children, and its successor runs once all have ended.";
+  return [notice("plain", "This page shows the successor", [`${why} The state, input, progress and result are those of `, jobLink(queue, successor, "successor"), "."])];
+}
+
+/** @type {(queue: string, job: Job) => string} */
+function cancelIntro(queue, { id, successor, children }) {
+  const target = successor === undefined ? "this job" : "the job's successor";
+  const withChildren = children !== undefined && children.ended < children.total ? " and all children that have not ended" : "";
+  const first = successor === undefined && withChildren === "" ? "" : `This cancels ${target}${withChildren}. `;
+  return `${first}Queue ${queue} will not deliver ${successor ?? id} again, and stores no result for it. A worker that runs it is told when it next renews its lock. This cannot be undone.`;
 }
 
 /** @type {(value: ReturnType<typeof jobValue>, place: import("./links.js").Position, absent: string) => HTMLElement} */
@@ -61,7 +86,7 @@ export function job(root, signal, queue, id) {
   const state = stateDot(jobState);
   const cancel = button("Cancel job", { kind: "quiet-danger", hidden: true, onclick: confirm });
   const open = (/** @type {Job} */ copy) => signal.aborted || location.assign(jobHref(queue, copy.id));
-  const retry = button("Retry", { icon: "refresh", kind: "primary", hidden: true, onclick: () => retryDialog(queue, id, open) });
+  const retry = button("Retry", { icon: "refresh", kind: "primary", hidden: true, onclick: () => retryDialog(queue, shown?.successor ?? id, open) });
   const heading = h("h1", { tabindex: "-1", class: "name" }, idParts(id));
   const errors = h("div", {}, notice("loading", "Loading the job"));
   const back = h("a", { class: "button plain", href: queueHref(queue) }, "Back to the queue");
@@ -88,30 +113,40 @@ export function job(root, signal, queue, id) {
   const errorText = h("p", {});
   const stack = h("pre", { class: "code value stack", tabindex: "0", "aria-label": "Stack trace" });
   const lastError = h("section", { class: "card section last-error" }, h("h2", {}, "Last error"), errorText, stack);
-  const input = h("section", { class: "card section job-input" }, h("div", { class: "card-head" }, h("h2", {}, "Input")));
-  const result = h("div", {});
+  const [successor, input, result] = [h("div", { class: "job-successor" }), h("div", {}), h("div", {})];
+  const inputPart = h("section", { class: "card section job-input" }, h("div", { class: "card-head" }, h("h2", {}, "Input")), input);
+  const children = childrenCard(queue, signal);
   const resultPart = h("section", { class: "card section job-result" }, h("div", { class: "card-head" }, h("h2", {}, "Result")), result);
   const progress = progressCard();
   const streamErrors = h("div", {});
   progress.element.append(streamErrors);
-  const body = h("div", { class: "job", hidden: true }, h("div", { class: "card" }, facts), lastError, input, resultPart, progress.element);
+  const body = h("div", { class: "job", hidden: true },
+    successor, h("div", { class: "card" }, facts), lastError, children.element, inputPart, resultPart, progress.element);
   root.append(body);
 
   const settled = new AbortController();
   /** @type {Job | null} */
   let shown = null;
+  /** The id of the job whose input is shown. */
+  let inputOf = "";
 
-  /** @type {(now: Job) => void} */
-  const show = (now) => {
+  /** @type {(now: Job, hasInput?: boolean) => Promise<void>} */
+  const show = async (now, hasInput = false) => {
     // A slow read must not undo the end.
     if (shown !== null && hasEnded(shown) && !hasEnded(now)) return;
     const rows = factsOf(queue, now, place);
     if (facts.textContent !== rows.map((row) => row.textContent).join("")) facts.replaceChildren(...rows);
-    if (shown === null) input.append(valueOr(jobValue(now.input, now.input_base64), place, "No input is stored."));
+    if (shown?.successor !== now.successor) successor.replaceChildren(...successorNotice(queue, now));
+    const source = now.successor ?? id;
+    const sourcePlace = parseId(source) ?? place;
+    if (inputOf !== source) {
+      inputOf = hasInput ? source : "";
+      input.replaceChildren(valueOr(jobValue(now.input, now.input_base64), sourcePlace, hasInput ? "No input is stored." : "Loading"));
+    }
     if (now.result === undefined || shown?.result !== now.result) {
       const unstored = now.result_error === undefined ? "No result is stored." : `No result is stored: ${now.result_error}`;
       const absent = now.result_expired ? `The result has expired. The retention of ${queue}.results has deleted it.` : unstored;
-      result.replaceChildren(valueOr(jobValue(now.result), place, absent));
+      result.replaceChildren(valueOr(jobValue(now.result), sourcePlace, absent));
     }
     shown = now;
     state.set(now);
@@ -119,18 +154,20 @@ export function job(root, signal, queue, id) {
     lastError.hidden = now.last_error === undefined;
     setText(stack, now.stack ?? "");
     stack.hidden = now.stack === undefined;
-    retry.hidden = !mayRetry(queue, place.topic, now);
+    retry.hidden = !mayRetry(queue, sourcePlace.topic, now);
     resultPart.hidden = now.state !== "done";
     cancel.hidden = hasEnded(now) || !may("alter", "group", queue);
     for (const part of [state.element, actions, body]) part.hidden = false;
     errors.replaceChildren();
-    if (hasEnded(now)) settled.abort();
+    // Cancelled children may end later than their parent.
+    const areChildrenFinal = await children.update(now);
+    if (hasEnded(now) && inputOf === source && areChildrenFinal) settled.abort();
   };
 
   function confirm() {
     formDialog({
       title: "Cancel this job?",
-      intro: `Queue ${queue} will not deliver ${id} again, and stores no result for it. A worker that runs it is told when it next renews its lock. This cannot be undone.`,
+      intro: cancelIntro(queue, /** @type {Job} */ (shown)),
       content: [],
       action: "Cancel job",
       dismiss: "Keep job",
@@ -160,12 +197,13 @@ export function job(root, signal, queue, id) {
   async function read() {
     const own = ++reads;
     try {
-      // An input can be large, and never changes.
-      const now = await readJob(queue, id, signal, shown === null ? { input: true } : {});
+      // An input can be large, and changes only with the successor.
+      const needsInput = inputOf === "";
+      const now = await readJob(queue, id, signal, needsInput ? { input: true } : {});
       if (own < newestShown) return;
       newestShown = own;
       if (shown === null) follow();
-      show(now);
+      await show(now, needsInput);
     } catch (cause) {
       if (signal.aborted || settled.signal.aborted) return;
       const error = /** @type {import("./api.js").ApiError} */ (cause);

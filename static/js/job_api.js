@@ -9,8 +9,11 @@ import { pathOf } from "./single_messages.js";
  * @typedef {{
  *   id: string, state: string, key?: string, key_base64?: string, attempt?: number, due?: number, started_at?: number, ended_at?: number,
  *   input?: string, input_base64?: string, result?: string, result_error?: string, result_expired?: boolean, last_error?: string,
- *   stack?: string, retried_as?: string, task?: string,
+ *   stack?: string, retried_as?: string, task?: string, unique?: string, priority?: string, expires_at?: number,
+ *   successor?: string, parent?: string, children?: Children,
  * }} Job `input` and `result` are JSON text, because parsing would round their numbers.
+ * @typedef {{ limit: number, state?: string, key?: string, task?: string, page_token?: string }} PageQuery
+ * @typedef {{ total: number, ended: number }} Children
  * @typedef {{ name: string, data: string, id?: string }} JobEvent
  */
 
@@ -56,21 +59,27 @@ export const retryJob = async (queue, id) => decodeJob(await (await request("POS
 
 /**
  * A page of jobs, and the token of the next.
- * @param {string} queue
- * @param {{ limit: number, state?: string, key?: string, task?: string, page_token?: string }} query
+ * @param {string} path
+ * @param {PageQuery} query
  * @param {AbortSignal} signal
  * @returns {Promise<{ jobs: Job[], token?: string }>}
  */
-export async function listJobs(queue, query, signal) {
+async function readPage(path, query, signal) {
   let token = query.page_token;
   for (let passed = 0; ; passed++) {
-    const response = await request("GET", `${pathOf("queues", queue)}/jobs`, { query: { ...query, page_token: token }, signal });
+    const response = await request("GET", path, { query: { ...query, page_token: token }, signal });
     const page = members(await response.text());
     const jobs = elements(page.get("jobs")).map(decodeJob);
     token = JSON.parse(page.get("next_page_token") ?? "null") ?? undefined;
     if (jobs.length !== 0 || token === undefined || passed === EMPTY_PAGES) return { jobs, token };
   }
 }
+
+/** @type {(queue: string, query: PageQuery, signal: AbortSignal) => ReturnType<typeof readPage>} */
+export const listJobs = (queue, query, signal) => readPage(`${pathOf("queues", queue)}/jobs`, query, signal);
+
+/** @type {(queue: string, parent: string, query: PageQuery, signal: AbortSignal) => ReturnType<typeof readPage>} */
+export const listChildren = (queue, parent, query, signal) => readPage(`${jobPath(queue, parent)}/children`, query, signal);
 
 /** @type {(block: string) => JobEvent} */
 function eventOf(block) {

@@ -1,7 +1,7 @@
 // A list of jobs as a table.
 
 import { button, h, painted, setText, stateDot, table } from "./dom.js";
-import { count, shortTime } from "./format.js";
+import { count, plural, shortTime } from "./format.js";
 import { parseId } from "./job_api.js";
 import { mayRetry } from "./job_retry.js";
 import { jobHref, keyLink, mayOpenJobs, positionLink } from "./links.js";
@@ -62,16 +62,50 @@ const textColumn = (label, of) => ({
   }),
 });
 
-/** A state, and below it the attempt and the due time. */
+/** @type {(children: import("./job_api.js").Children) => string} */
+export const childrenEnded = ({ total, ended }) => `${count(ended)} of ${plural(total, "child", "children")} ended`;
+
+/** @type {(job: Job) => number | undefined} A job cannot expire after its first attempt has begun. */
+export const expiryOf = ({ state, expires_at: at }) => (["not_reached", "delayed", "expired"].includes(state) ? at : undefined);
+
+/** A state, and below it the attempt, the due time, the expiry and the children. */
 function stateCell() {
   const [state, detail] = [stateDot(jobState), h("div", { class: "hint" })];
   /** @param {Row} row */
   function set(row) {
-    const { attempt = 0, due } = row;
+    const [{ attempt = 0, due, children }, expiry] = [row, expiryOf(row)];
     state.set(row);
-    setText(detail, [1 < attempt && `attempt ${count(attempt)}`, due !== undefined && `due ${moment(due)}`].filter(Boolean).join(", "));
+    setText(detail, [
+      1 < attempt && `attempt ${count(attempt)}`,
+      due !== undefined && `due ${moment(due)}`,
+      expiry !== undefined && `${row.state === "expired" ? "at" : "expires"} ${moment(expiry)}`,
+      children !== undefined && childrenEnded(children),
+    ].filter(Boolean).join(", "));
   }
   return { element: h("div", {}, state.element, detail), set };
+}
+
+/**
+ * A job's position, and below it its priority, its unique name and the jobs that it leads to.
+ * @param {string} queue
+ * @param {boolean} linksParent
+ */
+function jobCell(queue, linksParent) {
+  const element = h("div", {});
+  /** @param {Row} row */
+  function set(row) {
+    const mayOpen = mayOpenJobs(queue, row.topic);
+    const link = (/** @type {string} */ label, /** @type {string | undefined} */ id) =>
+      mayOpen && id !== undefined && h("a", { href: jobHref(queue, id), "aria-label": `${label} ${id}` }, label);
+    const details = h("div", { class: "hint job-details" },
+      row.priority !== undefined && h("span", {}, `${row.priority} priority`),
+      row.unique !== undefined && h("span", { class: "unique", title: `Unique name: ${row.unique}` }, `unique: ${row.unique}`),
+      linksParent && link("Parent", row.parent),
+      link("Successor", row.successor));
+    if (element.firstChild === null) element.append(positionLink(row, mayOpen ? jobHref(queue, row.id) : undefined), details);
+    else if (!details.isEqualNode(element.lastChild)) element.lastChild.replaceWith(details);
+  }
+  return { element, set };
 }
 
 /** @type {(task: string, choose?: (task: string) => void) => HTMLElement} A task's name, which filters a list that has filters. */
@@ -83,12 +117,12 @@ const taskName = (task, choose) => (choose
  * @param {string} queue
  * @param {string} caption
  * @param {object[]} columns
- * @param {(task: string) => void} [chooseTask]
+ * @param {{ chooseTask?: (task: string) => void, linksParent?: boolean }} [options]
  * @returns {{ element: HTMLElement, update: (jobs: Job[]) => void }}
  */
-function jobTable(queue, caption, columns, chooseTask) {
+function jobTable(queue, caption, columns, { chooseTask, linksParent = true } = {}) {
   const list = table(caption, [
-    { label: "Job", align: "main", node: (/** @type {Row} */ row) => positionLink(row, mayOpenJobs(queue, row.topic) ? jobHref(queue, row.id) : undefined) },
+    { label: "Job", align: "main", paint: painted(() => jobCell(queue, linksParent)) },
     // The style sheet hides this column while no row has a task.
     { label: "Task", align: "task-column", node: (/** @type {Row} */ { task }) => task && taskName(task, chooseTask) },
     { label: "Key", node: (/** @type {Row} */ row) => jobKey(row, row.topic) },
@@ -96,6 +130,13 @@ function jobTable(queue, caption, columns, chooseTask) {
   ], (/** @type {Row} */ row) => row.id);
   return { element: list.element, update: (jobs) => list.update(jobs.map((job) => ({ ...job, ...parseId(job.id) }))) };
 }
+
+const STATE_COLUMN = { label: "State", align: "wrap", paint: painted(stateCell) };
+const VALUE_COLUMNS = [textColumn("Input", (row) => line(jobValue(row.input, row.input_base64))), textColumn("Result or error", outcomeOf)];
+
+/** The table of one job's children. */
+export const childrenTable = (/** @type {string} */ queue) =>
+  jobTable(queue, "Children, in the order of their spawn", [STATE_COLUMN, ...VALUE_COLUMNS], { linksParent: false });
 
 /** The table of the list without filters, which has no inputs or results. */
 export const basicTable = (/** @type {string} */ queue) => jobTable(queue, "Running and retrying jobs", [
@@ -121,10 +162,9 @@ export function filteredTable(queue, retry, chooseTask) {
     else if (!action.isEqualNode(cell.firstChild)) cell.replaceChildren(action);
   }
   return jobTable(queue, "Jobs, newest first", [
-    { label: "State", align: "wrap", paint: painted(stateCell) },
+    STATE_COLUMN,
     { label: "Submitted", align: "wrap", text: (/** @type {Row} */ row) => moment(row.timestamp) },
-    textColumn("Input", (row) => line(jobValue(row.input, row.input_base64))),
-    textColumn("Result or error", outcomeOf),
+    ...VALUE_COLUMNS,
     { label: "Actions", align: "end", paint: paintAction },
-  ], chooseTask);
+  ], { chooseTask });
 }

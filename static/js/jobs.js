@@ -2,11 +2,12 @@
 
 import { param, setParams } from "./address.js";
 import { announce, button, failure, field, h, setText } from "./dom.js";
-import { count, plural } from "./format.js";
+import { plural } from "./format.js";
 import { ID_FORMAT, listJobs, parseId } from "./job_api.js";
 import { retryDialog } from "./job_retry.js";
 import { basicTable, filteredTable } from "./job_table.js";
 import { jobHref, mayOpenJobs } from "./links.js";
+import { tokenPager } from "./pager.js";
 import { may } from "./session.js";
 
 /**
@@ -14,7 +15,7 @@ import { may } from "./session.js";
  * @typedef {{ topics: string[], dead_letter?: string }} Queue
  */
 
-const STATES = ["All", "Waiting", "Delayed", "Running", "Retrying", "Done", "Dead", "Cancelled"];
+const STATES = ["All", "Waiting", "Delayed", "Running", "Retrying", "Done", "Dead", "Cancelled", "Expired"];
 const PAGE = 25;
 /** The node reads a record for each job, so this is slower than the page's own polling. */
 const POLL_MS = 3000;
@@ -83,10 +84,7 @@ function openForm(queue) {
  * @param {AbortSignal} signal
  */
 export function jobsCard(queue, signal) {
-  /** The tokens of the pages from the second to the shown one. */
-  const tokens = /** @type {string[]} */ ([]);
-  /** @type {string | undefined} */
-  let next;
+  const { element: pager, tokens, show: showPager } = tokenPager(read);
   let [dueAt, reads, seesErrors] = [0, 0, true];
   let [isFiltered, mayFilter] = [false, false];
 
@@ -94,10 +92,6 @@ export function jobsCard(queue, signal) {
   const [basic, filtered] = [basicTable(queue), filteredTable(queue, retry, chooseTask)];
   const heading = h("h2", { tabindex: "-1" }, "Jobs");
   const card = h("div", { class: "card flush scroll", hidden: true });
-  const back = button("Previous", { onclick: () => turn(back, on) });
-  const on = button("Next", { onclick: () => turn(on, back) });
-  const where = h("span", { class: "hint" });
-  const pager = h("div", { class: "row center", hidden: true }, back, where, on);
   const [note, errors, form] = [h("p", { class: "hint" }), h("div", {}), h("div", { class: "job-opener" }, openForm(queue))];
   const element = h("section", { class: "section jobs", hidden: true }, heading, filters.element, errors, card, pager, note, form);
 
@@ -123,36 +117,24 @@ export function jobsCard(queue, signal) {
     filters.chooseTask(name);
   }
 
-  function whyEmpty() {
+  /** @param {string} [next] */
+  function whyEmpty(next) {
     if (!isFiltered) return pager.hidden ? "No job is running or waiting for a retry." : "The records of this page's jobs have been deleted.";
     if (next !== undefined) return "No job has been found yet. Next searches older ones.";
     const { state, task, key } = filters.query;
     return `There are no ${tokens.length === 0 ? "" : "older "}${state === "all" ? "" : `${state} `}jobs${task === "" ? "" : " of this task"}${key === "" ? "" : " with this key"}.`;
   }
 
-  /** @type {(pressed: HTMLButtonElement, other: HTMLButtonElement) => Promise<void>} */
-  async function turn(pressed, other) {
-    if (pressed === back) tokens.pop();
-    else if (next !== undefined) tokens.push(next);
-    next = undefined;
-    await read();
-    // A disabled button loses the keyboard focus.
-    if (pressed.disabled) other.focus({ preventScroll: true });
-  }
-
   /** @type {(jobs: Job[], token?: string) => void} */
   function show(jobs, token) {
-    next = token;
     const list = isFiltered ? filtered : basic;
     list.update(jobs);
     if (card.firstChild !== list.element) card.replaceChildren(list.element);
     setText(heading, isFiltered ? "Jobs" : "Running and retrying jobs");
     filters.element.hidden = !isFiltered;
     card.hidden = jobs.length === 0;
-    [back.disabled, on.disabled] = [tokens.length === 0, next === undefined];
-    pager.hidden = back.disabled && on.disabled;
-    setText(where, `Page ${count(tokens.length + 1)}`);
-    setText(note, jobs.length === 0 ? whyEmpty() : seesErrors ? "" : "Last errors need the read permission on the dead-letter topic.");
+    showPager(token);
+    setText(note, jobs.length === 0 ? whyEmpty(token) : seesErrors ? "" : "Last errors need the read permission on the dead-letter topic.");
     errors.replaceChildren();
   }
 
