@@ -15,7 +15,7 @@ from django.test import SimpleTestCase, TestCase, override_settings
 from django.utils import timezone
 from pilgrimage.django import app
 from probe import tasks
-from support import MANAGE, finished, worker
+from support import MANAGE, TIMEOUT, finished, worker
 
 
 def größe():
@@ -42,6 +42,17 @@ class Behaviours:
         result = await tasks.introspect.aget_result(result.id)
         self.assertEqual(result.return_value, {"id": result.id, "attempt": 1, "status": "RUNNING", "queue": "mail", "number": 7})
         self.assertEqual((result.task.queue_name, result.id.split(":")[0]), ("mail", "mail"))
+
+    def test_a_priority_chooses_one_of_four_topics_and_stays_in_the_result(self):
+        for priority, topic in [(51, "mail.critical"), (50, "mail.high"), (0, "mail"), (-1, "mail.low")]:
+            with self.subTest(priority):
+                id = self.finished(tasks.echo.using(priority=priority, queue_name="mail").enqueue(1)).id
+                result = tasks.echo.get_result(id)
+                self.assertEqual((id.split(":")[0], result.task.priority, result.task.queue_name, result.return_value), (topic, priority, "mail", [[1], {}]))
+
+    def test_only_a_task_of_the_app_can_spawn(self):
+        self.assertEqual(tasks.split.submit(3).result(TIMEOUT), [0, 1, 2])
+        self.assertIn("declare it with app.task", self.finished(tasks.cannot_split.enqueue()).errors[0].traceback)
 
     def test_a_backend_without_a_list_of_queues_works_those_of_its_tasks(self):
         self.assertEqual(self.finished(tasks.report.enqueue()).return_value, "report")
@@ -111,7 +122,7 @@ class WithoutNode(Behaviours, TestCase):
         for error, message, call in [
             (TypeError, "refuse.*'address'", tasks.refuse.enqueue),
             (TypeError, "echo.*UUID", lambda: tasks.echo.enqueue(uuid4())),
-            (InvalidTask, "priority", lambda: tasks.echo.using(priority=1)),
+            (InvalidTask, "priority", lambda: tasks.echo.using(priority=101)),
             (InvalidTask, "'other'", lambda: tasks.echo.using(queue_name="other")),
             (InvalidTask, "list it in the backend's QUEUES", lambda: tasks.report.using(queue_name="other")),
             (InvalidTask, "declared for the backend 'immediate'", lambda: tasks.elsewhere.using(backend="default")),

@@ -115,6 +115,7 @@ from . import _wire
 from ._api_keys import AsyncApiKeys
 from ._client import AsyncRecordCalls, AsyncTopics
 from ._job_info import Job, JobFilter, JobPage
+from ._job_options import Priority, Unique
 from ._jobs import AsyncJobCalls
 from ._keys import WaitingKeys
 from ._message_traces import Trace

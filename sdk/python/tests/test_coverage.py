@@ -91,6 +91,11 @@ def use_every_option(client, name, monkeypatch):
     jobs.get(ids[2], wait=30, input=True)
     jobs.retry(ids[2])
     jobs.list(state="all", key="k", task="t")
+    parents = client.jobs(f"{name}-parents")
+    parent = parents.submit(0, priority="high")
+    stop.clear()
+    parents.work(lambda job: stop.set() or job.spawn([1, 2], then=3), stop=stop)
+    list(parents.children(parent))
     client.topics.create(f"{name}-large.results", max_record_bytes=1000)
     client.jobs(f"{name}-large").submit(1)
     stop.clear()
@@ -100,6 +105,7 @@ def use_every_option(client, name, monkeypatch):
 def test_every_operation_and_parameter_is_offered_or_left_out_on_purpose(http, name, monkeypatch):
     monkeypatch.setattr("pilgrimage._messages._PAGE_MAX", 1)
     monkeypatch.setattr("pilgrimage._jobs._PAGE_MAX", 1)
+    monkeypatch.setattr("pilgrimage._job_children._PAGE_MAX", 1)
     used = set()
 
     def record(method, target, headers, body):

@@ -35,7 +35,7 @@ def test_the_examples_of_the_readme_run(pilgrimage_node, tmp_path):
     # Importing the file runs the examples, and pytest then runs those that are tests.
     ended = subprocess.run([sys.executable, "-m", "pytest", "-qs"], cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT)
     assert ended.returncode == 0, ended.stdout + ended.stderr
-    for expected in ("ada {'id': 17}", "mail to ada@example.com attempt 1", "Decimal('19.00')", "[('invoice', 'done', '2')]", "{'id': 19}", "2 passed"):
+    for expected in ("ada {'id': 17}", "mail to ada@example.com attempt 1", "Decimal('19.00')", "Decimal('6')", "[('invoice', 'done', '2')]", "{'id': 19}", "2 passed"):
         assert expected in ended.stdout
 
 

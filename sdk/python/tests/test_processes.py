@@ -41,6 +41,12 @@ def snooze(job):
 def unencodable(job):
     return object()
 
+def spawn(job):
+    return job.spawn([["echo", 1], ["crash"]], then=["gather"])
+
+async def gather(job):
+    return [[child.state, child.result] async for child in job.children()]
+
 def crash(job):
     os.kill(os.getpid(), 9)
 
@@ -130,6 +136,12 @@ def test_a_child_does_all_that_a_thread_does(client, name, jobs, worker, tmp_pat
     output = (tmp_path / "output").read_text()
     assert f"around {failed.id} in {child}" in output and f"printed by {child}" in output and output.count("out of paper") == 1
     assert len(values(client, f"{name}.made")) == 1 and not is_alive(child)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_process_spawns_and_reads_children(jobs, worker, is_async):
+    with worker("processes=1", is_async):
+        assert ended(jobs, "spawn").result == [["done", ["echo", 1]], ["dead", None]]
 
 
 def test_a_crash_fails_only_its_job(jobs, worker, tmp_path):

@@ -256,7 +256,7 @@ def test_only_tasks_need_msgspec():
 TYPED = """
 from typing import assert_type
 from uuid import UUID
-from pilgrimage import AsyncClient, AsyncTasks, Client, Tasks
+from pilgrimage import AsyncClient, AsyncTasks, Client, Spawn, Tasks
 
 app, later = Tasks(Client("")), AsyncTasks(AsyncClient(""))
 
@@ -269,7 +269,22 @@ async def fetch(url: str) -> bytes: return b""
 @later.task(timeout="1m")
 def count(text: str) -> int: return 1
 
+@app.task
+def parent() -> Spawn[bytes]: return app.current_job().spawn([invoice.call(UUID(int=1))], then=fetch.call("a"))
+
+@app.task
+async def sometimes() -> Spawn[bytes] | bytes: return app.current_job().spawn([], then=parent.call())
+
+@app.task
+def mistaken() -> Spawn[int]: return app.current_job().spawn([], then=fetch.call("a"))  # wrong
+
 async def main(id: UUID) -> None:
+    assert_type(parent.submit().result(), bytes)
+    assert_type(sometimes.submit().result(), bytes)
+    assert_type(parent.results([parent.submit()]), list[bytes])
+    assert_type(invoice.results([invoice.submit(id)]), list[float])
+    invoice.call("17")  # wrong
+    invoice.options(priority="urgent")  # wrong
     assert_type(invoice(id), float)
     assert_type(invoice.options(key="a").submit(id, copies=2).result(), float)
     assert_type(await fetch("a"), bytes)

@@ -7,6 +7,7 @@ from asgiref.sync import sync_to_async
 from django.core.cache import caches
 from django.db import connection, transaction
 from django.tasks import task
+from pilgrimage import Spawn
 from pilgrimage.django import app
 
 from .hooks import HOOKED
@@ -57,6 +58,26 @@ def report():
 @task(backend="immediate")
 def elsewhere():
     pass
+
+
+@task
+def cannot_split():
+    return split(1)
+
+
+@app.task
+def split(parts: int) -> Spawn[list[int]]:
+    return app.current_job().spawn(map(part.call, range(parts)), then=join.call())
+
+
+@app.task
+def part(number: int) -> int:
+    return number
+
+
+@app.task
+async def join() -> list[int]:
+    return [child.result async for child in app.current_job().children()]
 
 
 @app.task

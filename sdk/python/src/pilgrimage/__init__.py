@@ -21,8 +21,11 @@ from ._errors import (
     UnavailableError,
 )
 from ._group import AsyncGroup, Transaction
+from ._job_children import ChildOutcome, Children
 from ._job_events import JobEvent, JobStateEvent
-from ._job_info import Job, JobFilter, JobPage
+from ._job_info import ChildCounts, Job, JobFilter, JobPage
+from ._job_options import Priority
+from ._job_spawns import Call, Spawn
 from ._jobs import AsyncJobs
 from ._keys import WaitingKey, WaitingKeys
 from ._message_traces import Trace, TracedRecord
@@ -89,6 +92,10 @@ __all__ = [
     "AsyncTasks",
     "AsyncTopics",
     "AuthError",
+    "Call",
+    "ChildCounts",
+    "ChildOutcome",
+    "Children",
     "Client",
     "CollectedJobs",
     "ConflictError",
@@ -113,6 +120,7 @@ __all__ = [
     "NotFoundError",
     "PilgrimageError",
     "Position",
+    "Priority",
     "Producer",
     "Queue",
     "QueueInfo",
@@ -130,6 +138,7 @@ __all__ = [
     "Source",
     "SourceSettings",
     "Sources",
+    "Spawn",
     "StopReason",
     "SubmitOptions",
     "Subscription",

@@ -8,6 +8,7 @@ from . import _wire
 from ._api_keys import AsyncApiKeys
 from ._client import AsyncRecordCalls, AsyncTopics
 from ._job_info import Job, JobFilter, JobPage
+from ._job_options import Priority, Unique
 from ._jobs import AsyncJobCalls
 from ._keys import WaitingKeys
 from ._message_traces import Trace
@@ -288,6 +289,10 @@ class JobCalls:
         value: object,
         *,
         topic: str | None = None,
+        priority: Priority | None = None,
+        unique: Unique | None = None,
+        max_delay: Duration | None = None,
+        expires: Duration | None = None,
         encode: bool = False,
         idempotency_key: str | None = None,
         deadline: Duration | None = None,
@@ -295,25 +300,30 @@ class JobCalls:
     ) -> str:
         """Stores a job, and returns its id. It creates a missing queue. `topic` is one of the queue's topics, by default that of the queue's name.
 
-        `deadline` is the time for all attempts together, in place of the client's `retry_for`.
+        A `unique` name has at most one waiting job, whose `delay` each submit begins again, but not beyond `max_delay` after the first.
+        A job `expires` if it has not begun so long after it was due. `deadline` is the time for all attempts together, in place of the client's `retry_for`.
         """
-        return finish(self._twin.submit(value, topic=topic, encode=encode, idempotency_key=idempotency_key, deadline=deadline, **options))
+        return finish(self._twin.submit(value, topic=topic, priority=priority, unique=unique, max_delay=max_delay, expires=expires, encode=encode, idempotency_key=idempotency_key, deadline=deadline, **options))
 
     def submit_many(
         self,
         values: Iterable[object],
         *,
         topic: str | None = None,
+        priority: Priority | None = None,
+        unique: Unique | None = None,
+        max_delay: Duration | None = None,
+        expires: Duration | None = None,
         encode: bool = False,
         idempotency_key: str | None = None,
         deadline: Duration | None = None,
         **options: Unpack[RecordOptions],
     ) -> list[str]:
-        """Stores a job for each value in full requests, and returns the ids in order. `deadline` is for each request.
+        """Stores a job for each value in full requests, and returns the ids in order. `deadline` is for each request, and `unique` a function of the value.
 
         If it fails, the error has the `ids` of the earlier requests, whose jobs are stored.
         """
-        return finish(self._twin.submit_many(values, topic=topic, encode=encode, idempotency_key=idempotency_key, deadline=deadline, **options))
+        return finish(self._twin.submit_many(values, topic=topic, priority=priority, unique=unique, max_delay=max_delay, expires=expires, encode=encode, idempotency_key=idempotency_key, deadline=deadline, **options))
 
     def get(self, id: str, *, wait: Duration = 0, input: bool = False) -> Job:
         """Waits up to `wait` for a job to end, also through an outage, and returns it as it is then. `input` adds the submitted value."""

@@ -11,6 +11,7 @@ from ._channel import Channel, encode_outcome
 from ._fork_server import flush_output
 from ._forks import new_thread
 from ._handlers import ThreadRunner
+from ._job_children import read_page
 from ._job_handler import report
 from ._outcomes import Outcome, Snooze
 from ._running_job import Attempt, RunningJob, StopReason
@@ -40,7 +41,7 @@ class _Child:
         """An empty message lets the child exit."""
         while message := self._jobs.receive():
             route, delivery, failures, is_last = message
-            attempt = Attempt(route, delivery, 0, lambda _: None, self._send_progress)
+            attempt = Attempt(route, delivery, 0, lambda _: None, self._send_progress, partial(read_page, self._runner.transport.blocking(), route))
             attempt.failures, attempt.is_last = failures, is_last
             with self._mutex:
                 self._attempt, self._count = attempt, self._count + 1
@@ -76,6 +77,6 @@ class _Child:
         flush_output()
         duration = time.monotonic() - attempt.arrived
         if attempt.outcome is None:
-            self._jobs.send("result", duration, attempt.result, attempt.result_error)
+            self._jobs.send("result", duration, attempt.result, attempt.result_error, attempt.has_spawned)
         else:
             self._jobs.send("outcome", duration, *encode_outcome(attempt.outcome))

@@ -107,7 +107,7 @@ class ChildProcess:
                 log.error("attempt %d of job %s failed: %s", attempt.number, attempt.label, reason)
             return Retry(reason=reason)
         elif message[0] == "result":
-            _, self.duration, attempt.result, attempt.result_error = message
+            _, self.duration, attempt.result, attempt.result_error, attempt.has_spawned = message
         else:
             self.duration = message[1]
             return decode_outcome(*message[2:])

@@ -63,9 +63,9 @@ _BY_STATUS: dict[int, type[PilgrimageError]] = {
 }
 
 
-def name_needed_version(error: PilgrimageError, advice: str = "") -> None:
+def name_needed_version(error: PilgrimageError, advice: str = "", version: str = "0.8.0") -> None:
     """For a refusal that an older node gives."""
-    error.args = (f"{error}; this client needs nodes of version 0.8.0 or later{advice}",)
+    error.args = (f"{error}; this client needs nodes of version {version} or later{advice}",)
 
 
 def note_stored(error: BaseException, name: str, stored: list[Any]) -> None:

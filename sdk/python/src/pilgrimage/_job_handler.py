@@ -9,9 +9,10 @@ from contextvars import Context, copy_context
 from typing import Any
 
 from ._handlers import awaited, check_handler, is_unstarted_generator
+from ._job_spawns import Spawn
 from ._job_values import output_json
 from ._outcomes import Outcome, Reject, Retry, is_failure, outcome_of
-from ._running_job import Attempt, RunningJob
+from ._running_job import Attempt, RunningJob, logged
 from ._stacks import described, log_error, stack_of
 from ._transport import log
 
@@ -151,7 +152,11 @@ def _within(context: Context, coroutine: Coroutine[Any, Any, object]) -> Generat
 
 def _keep(attempt: Attempt, result: object) -> object:
     """Encodes a result in the handler's own thread, because that may run its code. The runner refuses a generator."""
-    if not is_unstarted_generator(result) and attempt.stopped is None:
+    if isinstance(result, Spawn):
+        attempt.result, attempt.has_spawned = result._fields, True
+    elif attempt.has_spawned:
+        raise logged(attempt, Reject("the handler has called spawn, but has not returned its value, so no child is stored"))
+    elif not is_unstarted_generator(result) and attempt.stopped is None:
         try:
             attempt.result = output_json(result)
         except Exception as error:

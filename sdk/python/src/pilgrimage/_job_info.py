@@ -3,15 +3,23 @@
 import re
 from base64 import b64decode
 from dataclasses import dataclass, fields
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, TypedDict
 
 from . import _wire
 from ._errors import InvalidError
+from ._job_options import Priority
 
 _ID = re.compile(r"[\w.-]+:\d+:\d+:-?\d+", re.ASCII)
 _UNFINISHED = {"not_reached", "delayed", "in_flight", "retrying"}
 
-JobFilter = Literal["all", "waiting", "delayed", "running", "retrying", "done", "dead", "cancelled", "not_reached", "in_flight"]
+JobFilter = Literal["all", "waiting", "delayed", "running", "retrying", "done", "dead", "cancelled", "expired", "not_reached", "in_flight"]
+
+
+class ChildCounts(TypedDict):
+    """How many children a job has spawned, and how many of them have ended."""
+
+    total: int
+    ended: int
 
 
 class _Details(NamedTuple):
@@ -24,6 +32,12 @@ class _Details(NamedTuple):
     retried_as: str | None = None
     result_error: str | None = None
     task: str | None = None
+    unique: str | None = None
+    priority: Priority = "normal"
+    expires_at: int | None = None
+    successor: str | None = None
+    parent: str | None = None
+    children: ChildCounts | None = None
 
 
 class _WithDetails:
@@ -79,6 +93,36 @@ class _WithDetails:
     def retried_as(self) -> str | None:
         """The id of the job that retries it."""
         return self._details.retried_as
+
+    @property
+    def unique(self) -> str | None:
+        """Its unique name."""
+        return self._details.unique
+
+    @property
+    def priority(self) -> Priority:
+        """The priority of its topic."""
+        return self._details.priority
+
+    @property
+    def expires_at(self) -> int | None:
+        """When it expires unless its first attempt has begun."""
+        return self._details.expires_at
+
+    @property
+    def successor(self) -> str | None:
+        """The id of the job that has replaced it, or of a parent's `then`. `get` returns the state and the result of that job."""
+        return self._details.successor
+
+    @property
+    def parent(self) -> str | None:
+        """The id of the job that has spawned it."""
+        return self._details.parent
+
+    @property
+    def children(self) -> ChildCounts | None:
+        """For a parent and its `then`, the `total` of the children, and how many have `ended`."""
+        return self._details.children
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,6 +181,12 @@ def decode_job(job: _wire.Job) -> Job:
         retried_as=job.get("retried_as"),
         result_error=job.get("result_error"),
         task=job.get("task"),
+        unique=job.get("unique"),
+        priority=job.get("priority") or "normal",
+        expires_at=job.get("expires_at"),
+        successor=job.get("successor"),
+        parent=job.get("parent"),
+        children=job.get("children"),
     )
     object.__setattr__(decoded, "_stored", tuple(details))
     return decoded

@@ -2,7 +2,7 @@
 
 import time
 import uuid
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Any
 
@@ -10,7 +10,8 @@ from ._errors import PilgrimageError, name_needed_version
 from ._job_feeds import SHORT_WAIT, Feeds
 from ._job_info import job_id
 from ._job_lines import first_ids
-from ._records import Draft, RecordOptions, decode_position, json_list
+from ._job_options import Destination
+from ._records import Draft, decode_position, json_list
 from ._scopes import Scope
 from ._sender import append
 from ._time import duration_text
@@ -20,21 +21,22 @@ from ._writes import check_key, write
 
 _REQUEST_JOBS = 10_000
 _REQUEST_BYTES = 4 * 2**20
+_UNKNOWN_PRIORITY = "unknown field `priority`"
 
 
-async def submit(transport: Transport, route: str, topic: str, draft: Draft, encode: bool, key: str | None, deadline: float | None) -> str:
+async def submit(transport: Transport, route: str, to: Destination, draft: Draft, encode: bool, key: str | None, deadline: float | None) -> str:
     """`deadline` is the time for all attempts together."""
     scope = await transport.enter()
     try:
-        submission = _Submission(transport, scope, route, topic, encode, deadline)
+        submission = _Submission(transport, scope, route, to, encode, deadline)
         # The call that leads a shared request ends it at its own deadline.
-        result = await write(transport, scope, (route, topic, encode, deadline), submission.send, draft, key)
+        result = await write(transport, scope, (route, to, encode, deadline), submission.send, draft, key)
     finally:
         scope.leave()
-    return _id_of(topic, result)
+    return _id_of(to.topic, result)
 
 
-async def submit_many(transport: Transport, route: str, topic: str, drafts: Iterable[Draft], encode: bool, key: str | None, deadline: float | None, ids: list[str]) -> None:
+async def submit_many(transport: Transport, route: str, to: Destination, drafts: Iterable[Draft], encode: bool, key: str | None, deadline: float | None, ids: list[str]) -> None:
     """Stores jobs in full requests, one after another, and adds their `ids` as it goes. `deadline` is for each request."""
     check_key(key)
     key = key or uuid.uuid4().hex
@@ -42,14 +44,14 @@ async def submit_many(transport: Transport, route: str, topic: str, drafts: Iter
         scope = await transport.enter()
         try:
             with transport.writing():
-                submission = _Submission(transport, scope, route, topic, encode, deadline, awaits_endings=False)
+                submission = _Submission(transport, scope, route, to, encode, deadline, awaits_endings=False)
                 results = await submission.send(records, f"{key}.{number}", trace=current_trace(), admitted=True)
         except PilgrimageError as error:
             _renumber(error, len(ids))
             raise
         finally:
             scope.leave()
-        ids += (_id_of(topic, result) for result in results)
+        ids += (_id_of(to.topic, result) for result in results)
 
 
 def _renumber(error: PilgrimageError, stored: int) -> None:
@@ -75,46 +77,44 @@ def _full_requests(drafts: Iterable[Draft]) -> Iterator[list[bytes]]:
         yield records
 
 
-def reusable(options: RecordOptions) -> RecordOptions:
-    """The same options with a list of headers, because an iterator would serve only the first job."""
-    headers = options.get("headers") or ()
-    return {**options, "headers": list(headers.items() if isinstance(headers, Mapping) else headers)}
-
-
 def _id_of(topic: str, result: Any) -> str:
     return result if isinstance(result, str) else job_id(topic, *decode_position(result))
 
 
 class _Submission:
-    def __init__(self, transport: Transport, scope: Scope, route: str, topic: str, encode: bool, deadline: float | None, awaits_endings: bool = True) -> None:
-        self._transport, self._scope, self._route, self._topic, self._encode = transport, scope, route, topic, encode
+    def __init__(self, transport: Transport, scope: Scope, route: str, to: Destination, encode: bool, deadline: float | None, awaits_endings: bool = True) -> None:
+        self._transport, self._scope, self._route, self._to, self._encode = transport, scope, route, to, encode
         self._deadline, self._awaits_endings = None if deadline is None else time.monotonic() + deadline, awaits_endings
-        self._topic_route = path("topics", topic)
+        self._topic_route = path("topics", to.topic)
         # It makes the node check a plain write as a submission.
         self._as_jobs = {"pilgrimage-queue": route.rpartition("/")[2]}
 
     async def send(self, records: list[bytes], key: str, **options: Any) -> list[Any]:
         """Returns ids, or without sharing the positions of a plain write."""
         options["deadline"] = self._deadline
-        if not self._transport.may_share():
+        may_share = self._transport.may_share()
+        if not may_share and self._to.priority is None:
             return await append(self._transport, self._topic_route, records, self._encode, key, extra_headers=self._as_jobs, **options)
         try:
-            return await self._post(json_list(records, b'{"jobs":', b"}"), idempotency_key=key, has_records=True, **options)
+            return await self._post(json_list(records, b'{"jobs":', b"}"), may_share and self._awaits_endings, idempotency_key=key, has_records=True, **options)
         except PilgrimageError as error:
-            if error.code in ("method_not_allowed", "route_not_found") or (error.problem is None and error.status in (200, 403, 404, 405, 501)):
+            if self._to.priority is not None:
+                if error.code in ("method_not_allowed", "route_not_found") or (error.status == 400 and _UNKNOWN_PRIORITY in str(error)):
+                    name_needed_version(error, " for priority, unique and expires", "0.9.0")
+            elif error.code in ("method_not_allowed", "route_not_found") or (error.problem is None and error.status in (200, 403, 404, 405, 501)):
                 name_needed_version(error, ", and share=False if a proxy or a mock lacks this route")
             raise
 
-    async def _post(self, body: bytes, **options: Any) -> list[str]:
+    async def _post(self, body: bytes, awaits_endings: bool, **options: Any) -> list[str]:
         transport, mutex, feeds = self._transport, self._scope.mutex, self._scope.part(Feeds)
         post = partial(transport.request, "POST", f"{self._route}/jobs", body, **options)
-        query: Query = {"topic": self._topic, "encode": self._encode}
+        query: Query = {"topic": None if self._to.priority else self._to.topic, "priority": self._to.priority, "encode": self._encode}
         with mutex:
             expired = feeds.sweep(time.monotonic())
         for old in expired:
             await old.lines.close()
         with mutex:
-            feed = feeds.begin_submission(self._route) if self._awaits_endings and transport.findings.streams else None
+            feed = feeds.begin_submission(self._route) if awaits_endings and transport.findings.streams else None
         if feed is None:
             response = await post(query=query)
             ids = first_ids(response, response.content.partition(b"\n")[0])

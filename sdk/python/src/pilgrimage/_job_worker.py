@@ -14,6 +14,7 @@ from . import _wire
 from ._errors import AuthError, NotFoundError, PilgrimageError, name_needed_version
 from ._handlers import LAST_TIMEOUT, POLL_WAIT, Runner
 from ._job_check import check_jobs
+from ._job_children import read_page
 from ._job_deadlines import BUSY_TIMES, is_too_near, moved_timeout, node_timeout
 from ._job_handler import log_failure, log_unstored, report
 from ._job_policy import Policy, limit_seconds
@@ -21,7 +22,7 @@ from ._locks import MAX_ACKNOWLEDGEMENTS, MAX_RESULT_BYTES, Result, Verdicts, re
 from ._outcomes import Outcome, Reject, Retry, Snooze, shortened
 from ._quarantine import QUARANTINE
 from ._records import json_list, to_json
-from ._running_job import Attempt, Stopped, StopReason
+from ._running_job import Attempt, Stopped, StopReason, logged
 from ._stacks import stack_of
 from ._suspects import longest_spread
 from ._threads import Threads, finish, in_thread
@@ -62,7 +63,7 @@ class JobWorker(Worker):
     """A job keeps its lock until its output is stored. Further threads send its progress, and watch the time limits.
 
     A result is a verdict. If that is large, fails or is refused, the job's own route takes it, and retries or says why.
-    A job whose handler has succeeded is accepted even if none of its output can be stored.
+    A job whose handler has succeeded is accepted even if none of its output can be stored. One that spawns is accepted only with its children.
     """
 
     # A renewal is how a worker learns of a cancellation.
@@ -74,7 +75,7 @@ class JobWorker(Worker):
     def __init__(self, route: str, runner: Runner, concurrency: int, decode: bool, lock: Duration | None, policy: Policy, grace: Duration | None) -> None:
         super().__init__(route, runner, concurrency, decode, lock)
         self._policy, self._grace = policy, limit_seconds(grace)
-        self._quarantine = QUARANTINE.get()
+        self._quarantine, self._read_children = QUARANTINE.get(), partial(read_page, self._transport, route)
         # The suspect that waits until it is alone.
         self._suspect: Attempt | None = None
         runner.shutdown_time = self._grace + _STOP_TIMEOUT + POLL_WAIT + LAST_TIMEOUT
@@ -189,7 +190,7 @@ class JobWorker(Worker):
 
     def _admit(self, found: list[_wire.Message], acquired: _wire.Acquired, since: float) -> list[Callable[[], None]]:
         last, alone, failures = set(acquired.get("last_attempts") or ()), set(acquired.get("alone") or ()), acquired.get("failures") or {}
-        attempts = [Attempt(self._route, delivery, since, self._before_begin, self._send_soon) for delivery in found]
+        attempts = [Attempt(self._route, delivery, since, self._before_begin, self._send_soon, self._read_children) for delivery in found]
         for attempt in attempts:
             attempt.failures, attempt.is_last_delivery, attempt.is_suspect = failures.get(attempt.token, 0), attempt.token in last, attempt.token in alone
             attempt.is_last = attempt.is_last_delivery or self._policy.is_last(attempt.task, attempt.failures)
@@ -306,9 +307,10 @@ class JobWorker(Worker):
                     self._enforce_stop(attempt, stopped, now, grace_end)
             elif stopped is None and grace_end + _STOP_TIMEOUT <= now:
                 # The handler has ended, because it would have been stopped otherwise.
-                if attempt.outcome is None:
+                outcome = Snooze() if attempt.outcome is None and attempt.has_spawned else attempt.outcome
+                if outcome is None:
                     log_unstored(attempt, "the worker shuts down before the node has confirmed its result")
-                self._settle(attempt, attempt.outcome)
+                self._settle(attempt, outcome)
 
     def _check_begin(self, attempt: Attempt, now: float) -> None:
         if attempt.arrived + _BEGIN_TIMEOUT <= now:
@@ -403,6 +405,9 @@ class JobWorker(Worker):
         if attempt.outcome is not None or self._has_nothing_to_store(attempt):
             self._settle(attempt, attempt.outcome, frees_place=True)
             return
+        if attempt.has_spawned:
+            self._in_sender(self._store_spawn, attempt)
+            return
         with self._mutex:
             # What has named no level may be a mock, which expects a request for each result.
             is_verdict = self._level > 0 and attempt.token in self._attempts and len(attempt.result) <= MAX_RESULT_BYTES
@@ -430,20 +435,30 @@ class JobWorker(Worker):
 
     def _store_result(self, attempt: Attempt) -> None:
         """Stores the result, or else why it has none, or else only accepts the job."""
-        error = self._store(attempt, "result", _result_field(attempt), None)
-        if error is None:
-            self._settle(attempt, None, frees_place=True, is_stored=True)
-        elif error.retryable or error.code == "lock_lost":
-            log.info("the result of job %s was not stored: %s", attempt.label, error)
-            # A cancelled job keeps its place until it gets a verdict.
-            self._settle(attempt, Retry(0), frees_place=True)
-        else:
+        if error := self._store_ending(attempt, "result", _result_field(attempt)):
             had_value, attempt.result_error = attempt.result_error is None, _refusal("result", error)
             log_unstored(attempt, attempt.result_error)
             if had_value and not _concerns_every_job(error) and not self._has_nothing_to_store(attempt):
                 self._store_result(attempt)
             else:
                 self._settle(attempt, None, frees_place=True)
+
+    def _store_spawn(self, attempt: Attempt) -> None:
+        if error := self._store_ending(attempt, "spawn", attempt.result):
+            self._settle(attempt, logged(attempt, Reject(shortened(_refusal("spawn", error)))), frees_place=True)
+
+    def _store_ending(self, attempt: Attempt, what: str, field: bytes) -> PilgrimageError | None:
+        """Sends a request that accepts the job. It settles the attempt, unless it returns a refusal."""
+        error = self._store(attempt, what, field, None)
+        if error is None:
+            self._settle(attempt, None, frees_place=True, is_stored=True)
+        elif error.retryable or error.code == "lock_lost":
+            log.info("the %s of job %s was not stored: %s", what, attempt.label, error)
+            # A cancelled job keeps its place until it gets a verdict.
+            self._settle(attempt, Retry(0), frees_place=True)
+        else:
+            return error
+        return None
 
     def _store(self, attempt: Attempt, what: str, field: bytes, key: str | None) -> PilgrimageError | None:
         """Returns the refusal, if any. It is retryable only if the attempt was settled meanwhile."""
@@ -452,7 +467,7 @@ class JobWorker(Worker):
             try:
                 finish(self._transport.request("POST", route, body, idempotency_key=key, until=lambda: attempt.token not in self._attempts))
             except PilgrimageError as error:
-                if _concerns_every_job(error):
+                if what != "spawn" and _concerns_every_job(error):
                     # Further jobs would lose their results too.
                     self._fail(error)
                 if error.retryable or error.status != 503:

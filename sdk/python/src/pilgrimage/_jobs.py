@@ -1,20 +1,25 @@
 """Jobs: the messages of a queue, with an id, progress and a result."""
 
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from typing import Literal, Unpack, overload
+from datetime import datetime
+from functools import partial
+from typing import Any, Literal, Unpack, overload
 from urllib.parse import urlencode
 
 from . import _wire
 from ._errors import ConflictError, note_stored
 from ._handlers import Stop
+from ._job_children import ChildOutcome, ChildPages, read_page
 from ._job_events import EventReader, JobEvent, JobStateEvent
 from ._job_handler import Around
 from ._job_info import Job, JobFilter, JobPage, checked_id, decode_job, job_route
+from ._job_options import JobHeaders, Priority, Unique, destination
 from ._job_policy import Policy
-from ._job_submits import reusable, submit, submit_many
+from ._job_spawns import Call, CallOptions
+from ._job_submits import submit, submit_many
 from ._job_waits import Wait
 from ._job_worker import GRACE
-from ._records import Draft, RecordOptions
+from ._records import Draft, RecordOptions, header_pairs
 from ._running_job import RunningJob
 from ._time import Duration, positive_seconds, seconds
 from ._tokens import Key, create_token
@@ -23,6 +28,10 @@ from ._transport import base_url as checked_url
 from ._work import Assignment, work_async
 
 _PAGE_MAX = 1000
+
+
+def _draft(value: object, options: RecordOptions, own: JobHeaders, encode: bool) -> Draft:
+    return Draft(value, {**options, "headers": [*header_pairs(options.get("headers")), *own.of(value)]} if own else options, encode)
 
 
 class AsyncJobCalls:
@@ -36,6 +45,10 @@ class AsyncJobCalls:
         value: object,
         *,
         topic: str | None = None,
+        priority: Priority | None = None,
+        unique: Unique | None = None,
+        max_delay: Duration | None = None,
+        expires: Duration | None = None,
         encode: bool = False,
         idempotency_key: str | None = None,
         deadline: Duration | None = None,
@@ -43,32 +56,38 @@ class AsyncJobCalls:
     ) -> str:
         """Stores a job, and returns its id. It creates a missing queue. `topic` is one of the queue's topics, by default that of the queue's name.
 
-        `deadline` is the time for all attempts together, in place of the client's `retry_for`.
+        A `unique` name has at most one waiting job, whose `delay` each submit begins again, but not beyond `max_delay` after the first.
+        A job `expires` if it has not begun so long after it was due. `deadline` is the time for all attempts together, in place of the client's `retry_for`.
         """
-        topic, limit = self._queue if topic is None else topic, None if deadline is None else positive_seconds("deadline", deadline)
-        return await submit(self._transport, self._route, topic, Draft(value, options, encode), encode, idempotency_key, limit)
+        own, limit = JobHeaders(unique, max_delay, expires), None if deadline is None else positive_seconds("deadline", deadline)
+        return await submit(self._transport, self._route, destination(self._queue, topic, priority, own), _draft(value, options, own, encode), encode, idempotency_key, limit)
 
     async def submit_many(
         self,
         values: Iterable[object],
         *,
         topic: str | None = None,
+        priority: Priority | None = None,
+        unique: Unique | None = None,
+        max_delay: Duration | None = None,
+        expires: Duration | None = None,
         encode: bool = False,
         idempotency_key: str | None = None,
         deadline: Duration | None = None,
         **options: Unpack[RecordOptions],
     ) -> list[str]:
-        """Stores a job for each value in full requests, and returns the ids in order. `deadline` is for each request.
+        """Stores a job for each value in full requests, and returns the ids in order. `deadline` is for each request, and `unique` a function of the value.
 
         If it fails, the error has the `ids` of the earlier requests, whose jobs are stored.
         """
         if isinstance(values, str | bytes | Mapping):
             raise TypeError(f"submit_many takes the values of several jobs, such as a list, not one {type(values).__name__}")
-        topic, limit = self._queue if topic is None else topic, None if deadline is None else positive_seconds("deadline", deadline)
-        shared = reusable(options)
+        own, limit = JobHeaders(unique, max_delay, expires), None if deadline is None else positive_seconds("deadline", deadline)
+        own.check_many()
+        to, options["headers"] = destination(self._queue, topic, priority, own), header_pairs(options.get("headers"))
         ids: list[str] = []
         try:
-            await submit_many(self._transport, self._route, topic, (Draft(value, shared, encode) for value in values), encode, idempotency_key, limit, ids)
+            await submit_many(self._transport, self._route, to, (_draft(value, options, own, encode) for value in values), encode, idempotency_key, limit, ids)
         except BaseException as error:
             note_stored(error, "ids", ids)
             raise
@@ -143,6 +162,14 @@ class AsyncJobs(AsyncJobCalls):
                     yield event
         finally:
             await reader.close()
+
+    def call(self, value: object, *, headers: Mapping[str, str] | None = None, delay: Duration | datetime | None = None, expires: Duration | None = None) -> Call[Any]:
+        """A child or the `then` for `job.spawn`, with options. It stores nothing."""
+        return Call(value, CallOptions(headers, delay, expires))
+
+    def children(self, id: str) -> AsyncIterator[ChildOutcome]:
+        """Yields the children of a job as they are now, in the order of its spawn. Raises `NotFoundError` if it has not spawned."""
+        return aiter(ChildPages(partial(read_page, self._transport, self._route), id))
 
     async def work(
         self,

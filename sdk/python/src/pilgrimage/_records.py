@@ -29,11 +29,14 @@ TOMBSTONE: Final = _Tombstone.TOMBSTONE
 """The value of a record that deletes its key. `None` is the JSON value `null`."""
 
 
+Headers = Mapping[str, str | bytes] | Iterable[tuple[str, str | bytes]]
+
+
 class RecordOptions(TypedDict, total=False):
     """What a new record can have besides its value."""
 
     key: str | bytes | None
-    headers: Mapping[str, str | bytes] | Iterable[tuple[str, str | bytes]] | None
+    headers: Headers | None
     delay: Duration | datetime | None
     """How long queues and push subscriptions wait before they deliver the record, or until when."""
     partition: int | None
@@ -164,14 +167,22 @@ def _joined(fields: bytes, rest: _wire.NewRecord, trace: dict[str, str] | None) 
     return b"{%b,%b" % (fields, to_json(rest)[1:]) if rest else b"{%b}" % fields
 
 
+def header_pairs(headers: Headers | None) -> list[tuple[str, str | bytes]]:
+    """A list, because an iterator would serve only one record."""
+    return list(headers.items() if isinstance(headers, Mapping) else headers or ())
+
+
+def due_header(delay: Duration | datetime) -> tuple[str, str]:
+    return ("deliver-at", time_text(delay)) if isinstance(delay, datetime) else ("deliver-after", duration_text(delay))
+
+
 def _add_options(record: _wire.NewRecord, options: RecordOptions) -> None:
     if unknown := options.keys() - RecordOptions.__optional_keys__:
         raise TypeError(f"unexpected keyword argument {min(unknown)!r}")
     if headers := options.get("headers"):
-        record["headers"] = [_encode_header(*pair) for pair in (headers.items() if isinstance(headers, Mapping) else headers)]
+        record["headers"] = [_encode_header(*pair) for pair in header_pairs(headers)]
     if (delay := options.get("delay")) is not None:
-        due = ["deliver-at", time_text(delay)] if isinstance(delay, datetime) else ["deliver-after", duration_text(delay)]
-        record.setdefault("headers", []).append(due)
+        record.setdefault("headers", []).append(list(due_header(delay)))
     if (partition := options.get("partition")) is not None:
         record["partition"] = partition
     if (timestamp := options.get("timestamp")) is not None:

@@ -6,21 +6,28 @@ import math
 import threading
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable, Generator
+from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import Context, copy_context
 from dataclasses import dataclass, field
 from types import TracebackType
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, TypeVar, overload
+from urllib.parse import unquote
 
 from . import _wire
+from ._job_children import Children, DecodeResult, ReadPage, stored_result
 from ._job_info import job_id
+from ._job_spawns import CHILDREN_HEADER, PARENT_HEADER, Call, Spawn, spawn_fields
 from ._job_values import output_json
-from ._outcomes import Outcome
+from ._outcomes import Outcome, Reject
 from ._records import Message, decode_message
 from ._stacks import present_traceback
 from ._thread_calls import THREAD_CALLS
+from ._trace import current_trace
+from ._transport import log
+
+R = TypeVar("R")
 
 _BUFFER_BYTES = 2**20
 _MAX_VALUES = 10_000
@@ -48,11 +55,15 @@ class Attempt:
     """`before_begin` is called in the handler's thread. `on_output` is called when there is something to send, and not again until `take` has found nothing."""
 
     def __init__(
-        self, route: str, delivery: _wire.Message, since: float, before_begin: Callable[["Attempt"], object], on_output: Callable[["Attempt"], object]
+        self, route: str, delivery: _wire.Message, since: float, before_begin: Callable[["Attempt"], object], on_output: Callable[["Attempt"], object], read_children: ReadPage
     ) -> None:
         self.route, self.delivery, self._before_begin, self._on_output = route, delivery, before_begin, on_output
         self.id = job_id(delivery["topic"], delivery["partition"], delivery["offset"], delivery["timestamp"])
         self.token, self.number, self.lock = delivery["token"], delivery["attempt"], delivery["lock_ms"] / 1000
+        self.read_children = read_children
+        # The handler of an app's tasks sets both.
+        self.decode_result: DecodeResult = stored_result
+        self.runs_task = False
         self.task: str | None = None
         for name, value in delivery.get("headers", ()):
             if name == "task":
@@ -73,6 +84,8 @@ class Attempt:
         # What the handler has returned, as JSON, or else what it has raised.
         self.result = b"null"
         self.outcome: Outcome | None = None
+        # Whether the handler has called `spawn`. If it succeeds, `result` has the fields of that request.
+        self.has_spawned = False
         # Why what it has returned cannot be stored.
         self.result_error: str | None = None
         self._mutex = threading.Lock()
@@ -191,6 +204,12 @@ class Attempt:
             self._bytes -= sum(map(len, batch))
 
 
+def logged(attempt: Attempt, refusal: Reject) -> Reject:
+    """A handler's own `Reject` is no error, but one that it has not chosen is."""
+    attempt.context.copy().run(log.error, "job %s is rejected: %s", attempt.label, refusal)
+    return refusal
+
+
 class _Room:
     """Waits for space in the buffer. Unlike a coroutine, it can be dropped without a warning."""
 
@@ -252,3 +271,28 @@ class RunningJob(Message):
         # The second limit bounds a coroutine that does not await.
         self._attempt.wait_for_room(4 * _BUFFER_BYTES if _is_on_loop() else _BUFFER_BYTES)
         return _Room(self._attempt)
+
+    @overload
+    def spawn(self, children: Iterable[object], *, then: Call[Spawn[R] | R]) -> Spawn[R]: ...
+    @overload
+    def spawn(self, children: Iterable[object], *, then: Mapping[str, Any] | Sequence[Any] | float | None) -> Spawn[Any]: ...
+    def spawn(self, children: Iterable[object], *, then: object) -> Spawn[Any]:
+        """The handler must return this. The children are then stored as the job succeeds, and `then` runs once all have ended in any way.
+
+        Each is a `task.call(…)`, or in a plain job a JSON value or a `jobs.call(…)`. Raises `Reject` in a child, and beyond 100,000 children or 10 MiB.
+        """
+        attempt = self._attempt
+        try:
+            if PARENT_HEADER in self.headers and CHILDREN_HEADER not in self.headers:
+                raise Reject("a child cannot spawn children, but the then of its parent can")
+            fields = spawn_fields(children, then, unquote(attempt.route.rpartition("/")[2]), attempt.runs_task, current_trace())
+        except Reject as refusal:
+            raise logged(attempt, refusal) from None
+        attempt.has_spawned = True
+        return Spawn(fields)
+
+    def children(self) -> Children:
+        """In `then`, the outcomes of the children, in the order of the spawn. A coroutine reads them with `async for`."""
+        if CHILDREN_HEADER not in self.headers or not isinstance(parent := self.headers.get(PARENT_HEADER), str):
+            raise RuntimeError("only a job that was spawned as then has children to read")
+        return Children(self._attempt.read_children, parent, self._attempt.decode_result)

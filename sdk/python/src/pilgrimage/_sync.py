@@ -1,8 +1,10 @@
 """The synchronous client. It runs the code that it shares with the asyncio client in the calling thread, over blocking I/O."""
 
 import ssl
-from collections.abc import Callable, Iterator, Sequence
-from typing import Literal, Self, overload
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import datetime
+from functools import partial
+from typing import Any, Literal, Self, overload
 
 from . import _reading
 from ._api_keys import AsyncApiKeys
@@ -21,10 +23,12 @@ from ._client import AsyncRecordCalls, AsyncTopics
 from ._group import AsyncGroup, Member, Transaction
 from ._handlers import Stop, ThreadRunner
 from ._http import BlockingHttp, client_options
+from ._job_children import ChildOutcome, ChildPages, read_page
 from ._job_events import EventReader, JobEvent, JobStateEvent
 from ._job_handler import Around
 from ._job_info import job_route
 from ._job_policy import Policy
+from ._job_spawns import Call, CallOptions
 from ._job_worker import GRACE
 from ._jobs import AsyncJobs
 from ._lifetime import CLOSE_TIMEOUT, Lifetime
@@ -72,6 +76,14 @@ class Jobs(JobCalls):
                 yield from finish(reader.read())
         finally:
             finish(reader.close())
+
+    def call(self, value: object, *, headers: Mapping[str, str] | None = None, delay: Duration | datetime | None = None, expires: Duration | None = None) -> Call[Any]:
+        """A child or the `then` for `job.spawn`, with options. It stores nothing."""
+        return Call(value, CallOptions(headers, delay, expires))
+
+    def children(self, id: str) -> Iterator[ChildOutcome]:
+        """Yields the children of a job as they are now, in the order of its spawn. Raises `NotFoundError` if it has not spawned."""
+        return iter(ChildPages(partial(read_page, self._twin._transport, self._twin._route), id))
 
     def work(
         self,

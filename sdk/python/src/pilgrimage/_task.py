@@ -3,7 +3,7 @@
 import copy
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
-from functools import update_wrapper
+from functools import partial, update_wrapper
 from typing import (
     Any,
     Generic,
@@ -14,12 +14,14 @@ from typing import (
     TypeVar,
     Unpack,
     cast,
+    overload,
 )
 
 from ._errors import note_stored
 from ._job_info import checked_id
-from ._job_submits import reusable
-from ._records import Draft, RecordOptions, to_json
+from ._job_options import JobHeaders, Priority, Unique, destination
+from ._job_spawns import Call, CallOptions, Spawn
+from ._records import Draft, Headers, RecordOptions, header_pairs, to_json
 from ._task_declaration import Declaration
 from ._task_handles import AsyncTaskHandle, TaskHandle, results_of
 from ._task_rules import ON_DEAD_HEADER
@@ -34,7 +36,7 @@ R = TypeVar("R", covariant=True)
 H = TypeVar("H")
 T = TypeVar("T")
 
-Call = tuple[Any, ...] | Mapping[str, Any]
+Arguments = tuple[Any, ...] | Mapping[str, Any]
 """The positional arguments of one job, or its arguments by name."""
 
 
@@ -43,15 +45,27 @@ class SubmitOptions(TypedDict, total=False):
 
     key: str | bytes | None
     delay: Duration | datetime | None
-    headers: Mapping[str, str | bytes] | Iterable[tuple[str, str | bytes]] | None
+    headers: Headers | None
     idempotency_key: str | None
     deadline: Duration
     topic: str
+    priority: Priority | None
+    unique: Unique | None
+    """A name of this task that has at most one waiting and one running job. A function gets each job's arguments."""
+    max_delay: Duration | None
+    """How long after the first waiting submit of a name its job is due at the latest."""
+    expires: Duration | None
+    """How long after it is due a job may wait for its first attempt."""
+
+
+# A spawned job has its parent's topic and key, and no request of its own.
+_NOT_FOR_CALLS = ("key", "topic", "priority", "unique", "max_delay", "idempotency_key")
 
 
 class App(Protocol):
     _store: Store
     _deadline: float
+    _tasks: dict[str, Declaration]
 
     def _on_commit(self, send: Callable[[], object]) -> None: ...
 
@@ -63,6 +77,8 @@ class _Task(Generic[P, Returned, R]):
         update_wrapper(self, declaration.function, updated=())
         self._app, self._declaration = app, declaration
         self.name, self.queue = declaration.name, declaration.rules.queue
+        # Made at the first `call`, because few tasks need them.
+        self._call_options: CallOptions | None = None
         self._choose({})
 
     def __repr__(self) -> str:
@@ -85,6 +101,16 @@ class _Task(Generic[P, Returned, R]):
         store, draft = self._app._store.blocking(), self._draft(args, kwargs)
         self._app._on_commit(lambda: finish(store.submit(self._to, draft)))
 
+    def call(self, /, *args: P.args, **kwargs: P.kwargs) -> Call[R]:
+        """A child or the `then` for `job.spawn`. It checks the arguments as `submit` does, and stores nothing."""
+        if self._call_options is None:
+            options = self._options
+            if refused := [name for name in _NOT_FOR_CALLS if options.get(name) is not None]:
+                raise ValueError(f"a child or then has its parent's key and priority, and cannot have the option {refused[0]!r}")
+            default_expires = None if "expires" in options else self._declaration.rules.expires
+            self._call_options = CallOptions(self._headers, options.get("delay"), options.get("expires"), default_expires, self.queue)
+        return self._encoded(args, kwargs, partial(Call, options=self._call_options))
+
     def _in_queue(self, queue: str) -> Self:
         """The same task, whose jobs go to another queue of its app."""
         task = copy.copy(self)
@@ -93,23 +119,34 @@ class _Task(Generic[P, Returned, R]):
         return task
 
     def _choose(self, options: SubmitOptions) -> None:
-        headers = list(cast(Iterable[tuple[str, str | bytes]], reusable({"headers": options.get("headers")})["headers"]))
+        rules, headers = self._declaration.rules, header_pairs(options.get("headers"))
         if any(str(name).lower() == "task" for name, _ in headers):
             raise ValueError("the header 'task' holds the task's name, and cannot be set")
         check_key(key := options.get("idempotency_key"))
         deadline = positive_seconds("deadline", options.get("deadline", self._app._deadline))
         self._options: SubmitOptions = {**options, "headers": headers}
-        self._to = Target(self.queue, options.get("topic", self.queue), key, deadline)
-        own = [("task", self.name)] if self._declaration.rules.on_dead is None else [("task", self.name), (ON_DEAD_HEADER, "true")]
-        self._record: RecordOptions = {"key": options.get("key"), "delay": options.get("delay"), "headers": [*own, *headers]}
+        self._job_headers = JobHeaders(options.get("unique"), options.get("max_delay"), options.get("expires", rules.expires))
+        priority = options.get("priority", None if "topic" in options else rules.priority)
+        self._to = Target(self.queue, destination(self.queue, options.get("topic"), priority, self._job_headers), key, deadline)
+        self._headers = [("task", self.name), *([] if rules.on_dead is None else [(ON_DEAD_HEADER, "true")]), *headers]
+        self._record: RecordOptions = {"key": options.get("key"), "delay": options.get("delay"), "headers": self._headers}
+        self._call_options = None
         # Otherwise a bad key, delay or header would be blamed on the arguments.
         Draft({}, self._record, False)
 
     def _draft(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> Draft:
+        def draft(value: object) -> Draft:
+            if not self._job_headers:
+                return Draft(value, self._record, False)
+            return Draft(value, {**self._record, "headers": [*self._headers, *self._job_headers.of(*args, **kwargs)]}, False)
+
+        return self._encoded(args, kwargs, draft)
+
+    def _encoded(self, args: tuple[object, ...], kwargs: Mapping[str, object], serialise: Callable[[object], T]) -> T:
         values = self._declaration.values
         value = values.encode(args, kwargs)
         try:
-            return Draft(value, self._record, False)
+            return serialise(value)
         except ValueError:
             for name, argument in value.items():
                 try:
@@ -118,7 +155,7 @@ class _Task(Generic[P, Returned, R]):
                     raise ValueError(values.misfit(name, f"{error} (JSON has no NaN or infinity)" if "float" in str(error) else error)) from None
             raise
 
-    def _draft_of(self, call: Call) -> Draft:
+    def _draft_of(self, call: Arguments) -> Draft:
         if isinstance(call, tuple):
             return self._draft(call, {})
         if isinstance(call, Mapping):
@@ -126,19 +163,20 @@ class _Task(Generic[P, Returned, R]):
         raise TypeError(f"each item of submit_many must be a tuple of arguments, such as (id,), or a dict by name, not a value of type {type(call).__name__}")
 
     def _handle(self, id: str) -> AsyncTaskHandle[R]:
-        return AsyncTaskHandle(self._declaration, self._app._store.jobs(self.queue), checked_id(id))
+        return AsyncTaskHandle(self._declaration, self._app._tasks, self._app._store.jobs(self.queue), checked_id(id))
 
     async def _submit(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> AsyncTaskHandle[R]:
         store = self._app._store
-        return AsyncTaskHandle(self._declaration, store.jobs(self.queue), await store.submit(self._to, self._draft(args, kwargs)))
+        return AsyncTaskHandle(self._declaration, self._app._tasks, store.jobs(self.queue), await store.submit(self._to, self._draft(args, kwargs)))
 
-    async def _submit_many(self, calls: Iterable[Call], wrap: Callable[[AsyncTaskHandle[R]], H]) -> list[H]:
+    async def _submit_many(self, calls: Iterable[Arguments], wrap: Callable[[AsyncTaskHandle[R]], H]) -> list[H]:
+        self._job_headers.check_many()
         store = self._app._store
         ids: list[str] = []
 
         def handles() -> list[H]:
             jobs = store.jobs(self.queue)
-            return [wrap(AsyncTaskHandle(self._declaration, jobs, id)) for id in ids]
+            return [wrap(AsyncTaskHandle(self._declaration, self._app._tasks, jobs, id)) for id in ids]
 
         try:
             await store.submit_many(self._to, map(self._draft_of, calls), ids)
@@ -155,11 +193,15 @@ class AsyncTask(_Task[P, Returned, R]):
         """Stores a job. Arguments that do not fit raise `TypeError` or `ValueError` before anything is sent."""
         return await self._submit(args, kwargs)
 
-    async def submit_many(self, calls: Iterable[Call]) -> list[AsyncTaskHandle[R]]:
+    async def submit_many(self, calls: Iterable[Arguments]) -> list[AsyncTaskHandle[R]]:
         """Stores a job for each tuple or dict of arguments, in full requests. If it fails, the error has the `handles` of the jobs that are stored."""
         return await self._submit_many(calls, lambda handle: handle)
 
-    async def results(self, handles: Iterable[AsyncTaskHandle[T]], wait: Duration = 0) -> list[T]:
+    @overload
+    async def results(self, handles: Iterable[AsyncTaskHandle[Spawn[T]]], wait: Duration = 0) -> list[T]: ...
+    @overload
+    async def results(self, handles: Iterable[AsyncTaskHandle[Spawn[T] | T]], wait: Duration = 0) -> list[T]: ...
+    async def results(self, handles: Iterable[AsyncTaskHandle[object]], wait: Duration = 0) -> list[Any]:
         """Waits up to `wait` for all these jobs, with few requests, and returns their results in order. It raises as `result` does for the first without one."""
         return await results_of(list(handles), wait)
 
@@ -175,11 +217,15 @@ class Task(_Task[P, Returned, R]):
         """Stores a job. Arguments that do not fit raise `TypeError` or `ValueError` before anything is sent."""
         return TaskHandle(finish(self._submit(args, kwargs)))
 
-    def submit_many(self, calls: Iterable[Call]) -> list[TaskHandle[R]]:
+    def submit_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R]]:
         """Stores a job for each tuple or dict of arguments, in full requests. If it fails, the error has the `handles` of the jobs that are stored."""
         return finish(self._submit_many(calls, TaskHandle))
 
-    def results(self, handles: Iterable[TaskHandle[T]], wait: Duration = 0) -> list[T]:
+    @overload
+    def results(self, handles: Iterable[TaskHandle[Spawn[T]]], wait: Duration = 0) -> list[T]: ...
+    @overload
+    def results(self, handles: Iterable[TaskHandle[Spawn[T] | T]], wait: Duration = 0) -> list[T]: ...
+    def results(self, handles: Iterable[TaskHandle[object]], wait: Duration = 0) -> list[Any]:
         """Waits up to `wait` for all these jobs, with few requests, and returns their results in order. It raises as `result` does for the first without one."""
         return finish(results_of([handle._twin for handle in handles], wait))
 

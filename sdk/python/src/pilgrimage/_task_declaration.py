@@ -1,9 +1,11 @@
 """A task as its app knows it, whichever client it has."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any
 
 from ._handlers import check_handler
+from ._job_info import Job
 from ._task_rules import Rules, TaskOptions
 
 
@@ -27,3 +29,11 @@ class Declaration:
                 signature_of(hook).bind(None)
             except TypeError:
                 raise TypeError(f"on_dead of task {self.name!r} must take one argument, the dead job") from None
+
+
+def child_result(tasks: Mapping[str, Declaration], child: Job) -> Any:
+    """The result of an unknown task, or one that does not fit, stays as it is stored, so that it hides no other child."""
+    if child.task is not None and child.task in tasks:
+        with suppress(TypeError):
+            return tasks[child.task].values.decode_result(child.result)
+    return child.result

@@ -6,13 +6,14 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
+from functools import partial
 from typing import Any
 
 from ._handlers import awaited
 from ._job_info import job_id
 from ._outcomes import Reject
-from ._running_job import RunningJob
-from ._task_declaration import Declaration
+from ._running_job import RunningJob, logged
+from ._task_declaration import Declaration, child_result
 from ._task_rules import DeadJob, awaits_hook, on_unknown
 from ._task_span import TaskSpan
 from ._transport import log
@@ -39,7 +40,7 @@ class Dispatch:
 
     def __init__(self, tasks: Mapping[str, Declaration], adapt: Callable[[Function], Function], is_deleted: Callable[[str], bool]) -> None:
         self._tasks, self._adapt, self._is_deleted = tasks, adapt, is_deleted
-        self._warned_at = -math.inf
+        self._warned_at, self._child_result = -math.inf, partial(child_result, tasks)
 
     def run_job(self, job: RunningJob) -> object:
         if job.task is None:
@@ -52,8 +53,8 @@ class Dispatch:
         try:
             bound = task.values.bind(task.values.decode(job.value))
         except TypeError as error:
-            log.error("job %s is rejected: %s", job.id, error)
-            raise Reject(str(error)) from None
+            raise logged(job._attempt, Reject(str(error))) from None
+        job._attempt.runs_task, job._attempt.decode_result = True, self._child_result
         return self._call(job, task.name, task.function, bound.args, bound.kwargs, task.values.encode_result)
 
     def run_letter(self, queue: str, letter: RunningJob) -> object:

@@ -1,16 +1,20 @@
 """The handle of a task's job, and the errors of a result."""
 
 import time
-from collections.abc import Sequence
-from typing import Generic, TypeVar, cast
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any, Generic, TypeVar, overload
 
+from ._job_children import ChildOutcome, ChildPages
 from ._job_info import Job
-from ._task_declaration import Declaration
+from ._job_spawns import Spawn
+from ._task_declaration import Declaration, child_result
 from ._task_store import StoredJobs
 from ._threads import finish
 from ._time import Duration, seconds
 
 R = TypeVar("R", covariant=True)
+T = TypeVar("T")
 
 
 class TaskError(Exception):
@@ -26,7 +30,7 @@ class TaskError(Exception):
 
 
 class TaskFailedError(TaskError):
-    """The job has ended without a result: it is dead or cancelled, or it is done and its result was not stored or has expired."""
+    """The job has ended without a result: it is dead, cancelled or expired, or it is done and its result was not stored or has expired."""
 
 
 class TaskPendingError(TaskError):
@@ -44,8 +48,8 @@ def _why_no_result(job: Job) -> str | None:
 class AsyncTaskHandle(Generic[R]):
     """One job of a task."""
 
-    def __init__(self, task: Declaration, jobs: StoredJobs, id: str) -> None:
-        self._task, self._jobs, self.id = task, jobs, id
+    def __init__(self, task: Declaration, tasks: Mapping[str, Declaration], jobs: StoredJobs, id: str) -> None:
+        self._task, self._tasks, self._jobs, self.id = task, tasks, jobs, id
 
     def __repr__(self) -> str:
         return f"<job {self.id} of task {self._task.name}>"
@@ -54,20 +58,32 @@ class AsyncTaskHandle(Generic[R]):
         """Waits up to `wait` for the job to end, and returns it as it is then. `input` adds its arguments as they are stored."""
         return await self._jobs.get(self.id, wait=wait, input=input)
 
-    async def result(self, wait: Duration = 0) -> R:
-        """Waits up to `wait` for what the task returns. Raises `TaskPendingError` if the job has not ended, and `TaskFailedError` if it has no result."""
+    @overload
+    async def result(self: "AsyncTaskHandle[Spawn[T]]", wait: Duration = 0) -> T: ...
+    @overload
+    async def result(self: "AsyncTaskHandle[Spawn[T] | T]", wait: Duration = 0) -> T: ...
+    async def result(self, wait: Duration = 0) -> Any:
+        """Waits up to `wait` for what the task returns, or its `then`. Raises `TaskPendingError` if the job has not ended, and `TaskFailedError` if it has no result."""
         return self._result_of(await self.get(wait))
 
-    def _result_of(self, job: Job) -> R:
-        if job.task not in (None, self._task.name):
+    def _result_of(self, job: Job) -> Any:
+        is_parent = job.successor is not None and job.children is not None
+        if job.task not in (None, self._task.name) and not is_parent:
             raise ValueError(f"job {self.id} belongs to task {job.task!r}, not to {self._task.name!r}")
         if (why := _why_no_result(job)) is None:
-            return cast(R, self._task.values.decode_result(job.result))
+            return self._tasks.get(job.task or "", self._task).values.decode_result(job.result)
         name = f"job {self.id} of task {self._task.name}"
         error = TaskFailedError(f"{name} is {why}", job) if job.ended else TaskPendingError(f"{name} has not ended; its state is {why}", job)
         if job.stack is not None:
             error.add_note(f"In the worker:\n{job.stack}")
         raise error
+
+    def _child_pages(self) -> ChildPages:
+        return ChildPages(self._jobs.child_page, self.id, partial(child_result, self._tasks))
+
+    def children(self) -> AsyncIterator[ChildOutcome]:
+        """Yields the job's children as they are now, in the order of its spawn. Raises `NotFoundError` if it has not spawned."""
+        return aiter(self._child_pages())
 
     async def cancel(self) -> Job:
         """Cancels the job, and returns it. One that has ended keeps its state and its result."""
@@ -78,7 +94,7 @@ class AsyncTaskHandle(Generic[R]):
         return await self._jobs.events_url(self.id, expires_in=expires_in, base_url=base_url)
 
 
-async def results_of(handles: Sequence[AsyncTaskHandle[R]], wait: Duration) -> list[R]:
+async def results_of(handles: Sequence[AsyncTaskHandle[object]], wait: Duration) -> list[Any]:
     deadline = time.monotonic() + seconds(wait)
     ended = await handles[0]._jobs.ended([handle.id for handle in handles], deadline) if handles else {}
     return [handle._result_of(ended.get(handle.id) or await handle.get(max(deadline - time.monotonic(), 0))) for handle in handles]
@@ -97,9 +113,17 @@ class TaskHandle(Generic[R]):
         """Waits up to `wait` for the job to end, and returns it as it is then. `input` adds its arguments as they are stored."""
         return finish(self._twin.get(wait, input=input))
 
-    def result(self, wait: Duration = 0) -> R:
-        """Waits up to `wait` for what the task returns. Raises `TaskPendingError` if the job has not ended, and `TaskFailedError` if it has no result."""
+    @overload
+    def result(self: "TaskHandle[Spawn[T]]", wait: Duration = 0) -> T: ...
+    @overload
+    def result(self: "TaskHandle[Spawn[T] | T]", wait: Duration = 0) -> T: ...
+    def result(self, wait: Duration = 0) -> Any:
+        """Waits up to `wait` for what the task returns, or its `then`. Raises `TaskPendingError` if the job has not ended, and `TaskFailedError` if it has no result."""
         return finish(self._twin.result(wait))
+
+    def children(self) -> Iterator[ChildOutcome]:
+        """Yields the job's children as they are now, in the order of its spawn. Raises `NotFoundError` if it has not spawned."""
+        return iter(self._twin._child_pages())
 
     def cancel(self) -> Job:
         """Cancels the job, and returns it. One that has ended keeps its state and its result."""

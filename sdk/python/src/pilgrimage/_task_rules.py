@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, TypedDict
 
+from ._job_options import Priority, checked_priority
 from ._outcomes import Reject, Retry, Snooze
 from ._time import Duration, option_seconds, positive_seconds
 
@@ -46,6 +47,9 @@ class TaskOptions(TypedDict, total=False):
     max_backoff: Duration
     jitter: bool
     timeout: Duration | None
+    priority: Priority | None
+    expires: Duration | None
+    """Both are defaults for `options`. The ticks of `cron` have neither."""
     cron: str | None
     timezone: str | None
     on_dead: Callable[[DeadJob], object] | None
@@ -68,6 +72,8 @@ class Rules:
         self.backoff = option_seconds("backoff", options.get("backoff", 1))
         self.max_backoff = option_seconds("max_backoff", options.get("max_backoff", 600))
         self.timeout = None if (timeout := options.get("timeout")) is None else positive_seconds("timeout", timeout)
+        self.priority = checked_priority(options.get("priority"))
+        self.expires = None if (expires := options.get("expires")) is None else positive_seconds("expires", expires)
         self.cron, self.timezone, self.on_dead = options.get("cron"), options.get("timezone"), options.get("on_dead")
         if type(self.retries) is not int or not 0 <= self.retries <= _MAX_RETRIES:
             raise ValueError(f"retries must be an integer from 0 to {_MAX_RETRIES}, not {self.retries!r}")

@@ -1,11 +1,12 @@
 """A task's arguments and result as JSON, by its annotations. Only this module imports msgspec, and only a task's declaration imports it."""
 
 import inspect
+import operator
 import sys
 import typing
 from collections.abc import Callable, Mapping
 from datetime import datetime
-from functools import cached_property
+from functools import cached_property, reduce
 from inspect import Parameter
 from pathlib import PurePath
 from types import SimpleNamespace, UnionType
@@ -13,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from ._job_spawns import Spawn
 from ._records import TOMBSTONE
 from ._task_pydantic import (
     Unset,
@@ -110,6 +112,14 @@ def _change(sent: Any, arrived: Any, is_exact: bool) -> str | None:
     return next(filter(None, (_change(before, after, is_exact) for before, after in parts)), None)
 
 
+def _without_spawn(hint: Any) -> Any:
+    """A task that returns `Spawn[R]` has a result of type `R`."""
+    origin, parts = typing.get_origin(hint), typing.get_args(hint)
+    if Spawn in (hint, origin):
+        return _without_spawn(parts[0]) if parts else Any
+    return reduce(operator.or_, map(_without_spawn, parts)) if origin in (typing.Union, UnionType) else hint
+
+
 class _Hint:
     def __init__(self, type: Any, advice: str) -> None:
         self.type, self.advice, self._adapter = type, advice, adapter_of(type)
@@ -149,7 +159,8 @@ class Values:
 
     @cached_property
     def _result(self) -> _Hint:
-        return self._resolve(self.signature.return_annotation)
+        hint = self._resolve(self.signature.return_annotation)
+        return _Hint(_without_spawn(hint.type), hint.advice)
 
     def _hint(self, name: str) -> _Hint:
         if name in self._named:
@@ -231,7 +242,7 @@ class Values:
     def encode_result(self, result: object) -> object:
         """One that cannot be converted is left to the worker, which stores why the job has no result."""
         try:
-            return _to_builtins(result)
+            return result if isinstance(result, Spawn) else _to_builtins(result)
         except Exception:
             return result
 
