@@ -4,6 +4,8 @@
 Each side has two worker processes that run one task at a time, and keeps the results. One thread submits the tasks in bulk,
 with `submit_many` or a `group`, and then reads every result. A task returns its argument.
 `short` has 2,000 tasks of 100 B, `large` 100 of 1 MB, and `long` 10 that take a second, so that two a second is the limit.
+In `children`, it submits one parent, which spawns 10,000 tasks of 10 B, or in Celery replaces itself with a chord. The last step
+reads every result, and returns them. The time is from that submit to that result.
 
 Every turn starts a new server. CPU times are for each task. Memory is the PSS of all the worker's processes at the end.
 """
@@ -33,7 +35,7 @@ from peers import valkey
 
 LOAD = REPOSITORY / "benches/python_task_load"
 # The number of tasks, their bytes, and the seconds that each takes.
-CASES = {"short": (2000, 100, 0), "large": (100, 1_000_000, 0), "long": (10, 100, 1)}
+CASES = {"short": (2000, 100, 0), "large": (100, 1_000_000, 0), "long": (10, 100, 1), "children": (10_000, 10, 0)}
 WORKERS = {
     "on_pilgrimage": ["-m", "pilgrimage", "work", "on_pilgrimage:app", "--processes", "2"],
     "on_celery": ["-m", "celery", "--app", "on_celery", "worker", "--concurrency", "2"],
@@ -63,7 +65,7 @@ def pss_mebibytes(pid: int) -> float:
 
 
 def turn(start_server: Callable[[], Server], module: str, python: str, case: str) -> Figures:
-    count, command = CASES[case][0], [python, "caller.py", module, *map(str, CASES[case])]
+    count, command = CASES[case][0], [python, "caller.py", module, "spawn" if case == "children" else "submit", *map(str, CASES[case])]
     with start_server() as server:
         # The compiler's memory must not count.
         with started([python, "-c", f"import {module}"], server) as compiler:
@@ -79,7 +81,8 @@ def turn(start_server: Callable[[], Server], module: str, python: str, case: str
             caller.kill()
             os.waitid(os.P_PID, caller.pid, os.WEXITED | os.WNOWAIT)
             memory = sum(map(pss_mebibytes, [worker.pid, *children]))
-    return {"Submitted/s": count / submitting, "Tasks/s": count / whole, "Worker's memory, MiB": memory} | cpu
+    submitted = {} if case == "children" else {"Submitted/s": count / submitting}
+    return submitted | {"Tasks/s": count / whole, "Worker's memory, MiB": memory} | cpu
 
 
 def our_turn(build: str, python: str, case: str) -> Figures:

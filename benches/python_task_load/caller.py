@@ -1,6 +1,6 @@
-"""Submits tasks in bulk, and waits for their results. It prints an empty line after a warm-up, and then the seconds that both steps have taken.
+"""Submits tasks in bulk or through a parent, and waits for their results. It prints an empty line after a warm-up, and then the seconds that both steps have taken.
 
-usage: python caller.py MODULE COUNT BYTES SECONDS
+usage: python caller.py MODULE FUNCTION COUNT BYTES SECONDS
 """
 
 import json
@@ -10,7 +10,7 @@ from importlib import import_module
 
 
 def main() -> None:
-    submit, count, size, seconds = import_module(sys.argv[1]).submit, *map(int, sys.argv[2:])
+    submit, count, size, seconds = getattr(import_module(sys.argv[1]), sys.argv[2]), *map(int, sys.argv[3:])
     # These take long enough to reach both processes, and leave no worker prepared for short tasks.
     submit([("", 0.2)] * 4)()
     calls = [(str(number).ljust(size, "x"), seconds) for number in range(count)]

@@ -4,7 +4,7 @@ import os
 import time
 from collections.abc import Callable
 
-from celery import Celery, group
+from celery import Celery, Task, chord, group
 
 URL = f"redis://127.0.0.1:{os.environ['PORT']}"
 app = Celery(broker=URL, backend=URL)
@@ -15,6 +15,22 @@ def echo(value: str, seconds: float) -> str:
     if seconds:
         time.sleep(seconds)
     return value
+
+
+@app.task(bind=True)
+def parent(self: Task, calls: list[tuple[str, float]]) -> None:
+    raise self.replace(chord((echo.s(*call) for call in calls), gather.s()))
+
+
+@app.task
+def gather(values: list[str]) -> list[str]:
+    return values
+
+
+def spawn(calls: list[tuple[str, float]]) -> Callable[[], list[str]]:
+    """As `submit`, through a parent."""
+    result = parent.delay(calls)
+    return lambda: result.get(timeout=600)
 
 
 def submit(calls: list[tuple[str, float]]) -> Callable[[], list[str]]:

@@ -4,7 +4,7 @@ import os
 import time
 from collections.abc import Callable
 
-from pilgrimage import Client, Tasks
+from pilgrimage import Client, Spawn, Tasks
 
 app = Tasks(Client(f"http://127.0.0.1:{os.environ['PORT']}"))
 
@@ -14,6 +14,22 @@ def echo(value: str, seconds: float) -> str:
     if seconds:
         time.sleep(seconds)
     return value
+
+
+@app.task
+def parent(calls: list[tuple[str, float]]) -> Spawn[list[str]]:
+    return app.current_job().spawn((echo.call(*call) for call in calls), then=gather.call())
+
+
+@app.task
+def gather() -> list[str]:
+    return [child.result for child in app.current_job().children()]
+
+
+def spawn(calls: list[tuple[str, float]]) -> Callable[[], list[str]]:
+    """As `submit`, through a parent."""
+    handle = parent.submit(calls)
+    return lambda: handle.result(wait=600)
 
 
 def submit(calls: list[tuple[str, float]]) -> Callable[[], list[str]]:
