@@ -1,5 +1,12 @@
 import { PilgrimageError } from "./errors.js";
 import { onAbort } from "./signals.js";
+import { after } from "./time.js";
+
+/** How long a request may wait for its turn, and the error that it then gets. */
+interface WaitLimit {
+  timeout(): number;
+  error(): Error;
+}
 
 /** Lets requests pass in turn, while the weights of the open ones add up to less than its capacity. */
 export class Gate {
@@ -8,9 +15,9 @@ export class Gate {
 
   constructor(private readonly capacity: number) {}
 
-  async pass<T>(request: () => Promise<T>, signal: AbortSignal | undefined, weight = 1): Promise<T> {
+  async pass<T>(request: () => Promise<T>, signal: AbortSignal | undefined, weight = 1, limit?: WaitLimit): Promise<T> {
     if (this.#open < this.capacity) this.#open += weight;
-    else await this.#queue(signal, weight);
+    else await this.#queue(signal, weight, limit);
     try {
       return await request();
     } catch (error) {
@@ -26,12 +33,13 @@ export class Gate {
     }
   }
 
-  #queue(signal: AbortSignal | undefined, weight: number): Promise<void> {
+  #queue(signal: AbortSignal | undefined, weight: number, limit: WaitLimit | undefined): Promise<void> {
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
-      const leave = () => (this.#queued.delete(caller), unfollow?.());
+      const leave = () => (this.#queued.delete(caller), unfollow?.(), cancel?.());
       const caller = { enter: () => (leave(), (this.#open += weight), resolve()), fail: (error: unknown) => (leave(), reject(error)) };
       const unfollow = signal && onAbort(signal, () => caller.fail(signal.reason));
+      const cancel = limit && after(limit.timeout(), () => caller.fail(limit.error()));
       this.#queued.add(caller);
     });
   }

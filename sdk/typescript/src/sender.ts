@@ -157,7 +157,7 @@ export class Sender {
       call.query.partition = partition;
       call.headers["idempotency-key"] = batch.key!;
     };
-    return (await this.transport.json<wire.Produced>("POST", `${this.path}/records`, { ...call, signal, onRefusal })).records;
+    return (await this.transport.json<wire.Produced>("POST", `${this.path}/records`, { ...call, signal, onRefusal, isBounded: true })).records;
   }
 
   /** If one record is the cause of `error`, leaves the others to be sent again. */

@@ -27,17 +27,21 @@ export interface JobTarget {
 
 /** A proxy that buffers responses holds the ids back until the wait has ended, which must not use up a short deadline. */
 const FOLLOW_DEADLINE_MIN = 5000;
+/** A response that follows its jobs keeps its connection without a permit, so in a burst only the first ones do. */
+const FOLLOWING_SUBMITS_MAX = 64;
 
 /** Makes the node check a plain write as a submission to this queue. */
 const asJobs = (call: Call, queuePath: string | undefined): Call =>
   queuePath ? { ...call, headers: { ...call.headers, "pilgrimage-queue": queuePath.slice(queuePath.lastIndexOf("/") + 1) } } : call;
 
 export class Sharing {
-  /** Bounds the requests of callers whose waits run out together, which would otherwise need a connection each. */
+  /** Bounds the requests of callers whose waits run out together, which would otherwise take all of the client's permits. */
   readonly gate = new Gate(64);
   readonly #publishes = new Recent<Lane<Position>>();
   readonly #submits = new Recent<Lane<string>>();
   readonly #waits = new Recent<Feeds>();
+  /** The requests with jobs whose ids have not arrived yet. */
+  #submitting = 0;
 
   constructor(private readonly transport: Transport) {}
 
@@ -67,12 +71,18 @@ export class Sharing {
       return positions.map((position) => jobId(topic, position));
     }
     const waits = this.waits(queuePath, topic, token);
-    const [wait, sentAt] = [mayFollow && deadline >= FOLLOW_DEADLINE_MIN ? waits.submitWait() : 0, performance.now()];
+    const follows = mayFollow && deadline >= FOLLOW_DEADLINE_MIN && this.#submitting < FOLLOWING_SUBMITS_MAX;
+    const [wait, sentAt] = [follows ? waits.submitWait() : 0, performance.now()];
     const query = { topic, encode, wait: wait > 0 && `${wait}ms` };
     const call: Call = { ...own, token, query, wait, body: `{"jobs":[${records.join(",")}]}`, hasRecords: true };
-    const response = await postJobs(this.transport, queuePath, call);
-    waits.onSubmitted(response, sentAt, wait);
-    return response.ids;
+    this.#submitting++;
+    try {
+      const response = await postJobs(this.transport, queuePath, call);
+      waits.onSubmitted(response, sentAt, wait);
+      return response.ids;
+    } finally {
+      this.#submitting--;
+    }
   }
 
   waits(queuePath: string, topic: string, token: Token): Feeds {

@@ -4,6 +4,8 @@ import { hex, isBytes, toBase64, toBytes, toText } from "./bytes.js";
 import { compress, isLoopback } from "./compression.js";
 import { connectionError, NotFoundError, PilgrimageError, responseError, UnavailableError } from "./errors.js";
 import { isEventStream } from "./event_stream.js";
+import { Gate } from "./gate.js";
+import { IN_WORKERD } from "./host.js";
 import { type HttpRequest, type HttpResponse, isSignalOfHost } from "./http.js";
 import { chooseHttp, type HttpChoice } from "./http_choice.js";
 import { parse, stringify } from "./json.js";
@@ -62,6 +64,8 @@ export interface Call {
   /** Ends the retries, and the attempt in flight unless `finishAttempt` is set. */
   signal?: AbortSignal | undefined;
   finishAttempt?: boolean;
+  /** Set if the caller bounds the number of such requests itself, so that they need no permit. */
+  isBounded?: boolean;
   /** Wraps each attempt, which it may hold back. */
   inTurn?: <T extends { status: number | undefined }>(attempt: () => Promise<T>) => Promise<T>;
   /** Called before a retry if no attempt has had an effect. It may change `query` and `headers`. */
@@ -90,6 +94,14 @@ interface Reply {
 const NO_BODY = new Uint8Array();
 const BACKOFF_MIN = 50;
 const BACKOFF_MAX = 2000;
+/** Each takes a connection, of which a proxy such as nginx admits 512 by default. */
+const SHORT_REQUESTS_MAX = 100;
+
+/**
+ * Long polls and streams would keep a permit from short requests, and what has its own timeout keeps a lock or a session alive.
+ * A submit that waits needs its permit only until its ids arrive. In workerd, one request cannot wait for another's.
+ */
+const needsPermit = (call: Call): boolean => !(IN_WORKERD || call.isBounded || call.timeout !== undefined || call.streams === "events" || (call.wait && !call.hasRecords));
 
 function baseUrl(address: string): string {
   // Checked first, so that no message repeats a password.
@@ -142,6 +154,7 @@ export class Transport {
   readonly #http: HttpChoice;
   readonly #timeout: number;
   readonly #compress: boolean;
+  readonly #permits = new Gate(SHORT_REQUESTS_MAX);
   /** The node in use. Any node serves any request, so it changes only after a failure. */
   #current = 0;
 
@@ -249,6 +262,13 @@ export class Transport {
     const timeLeft = () => (call.deadline ?? Infinity) - performance.now();
     let node = this.#current;
     let uncertain = false;
+    const limit = {
+      timeout: () => Math.min(Math.max(retryFor, this.#timeout) - stopwatch.elapsed(), timeLeft()),
+      error: () => {
+        const message = `${method} ${this.url}${path}: timed out behind the ${SHORT_REQUESTS_MAX} requests that this client has in flight`;
+        return new UnavailableError(message, { code: "timeout", outcome: uncertain ? "unknown" : "refused", retryable: true });
+      },
+    };
     for (let attempt = 1; ; attempt++) {
       // The node and the token are chosen late, because either can fail while an attempt waits for its turn.
       const ask = async () => {
@@ -263,7 +283,8 @@ export class Transport {
         const timeout = Math.min(Math.min(call.timeout ?? Infinity, this.#timeout) + (call.wait ?? 0), share);
         return await this.#attempt(`${method} ${url}${path}`, url + path + queryString(call.query), { method, headers, body }, call, timeout);
       };
-      const reply = await (call.inTurn ? call.inTurn(ask) : ask());
+      const permitted = needsPermit(call) ? () => this.#permits.pass(ask, call.signal, 1, limit) : ask;
+      const reply = await (call.inTurn ? call.inTurn(permitted) : permitted());
       const failed = reply instanceof PilgrimageError;
       if (!failed) call.onResponse?.(reply.headers);
       if (!failed && reply.status >= 200 && reply.status < 300) {

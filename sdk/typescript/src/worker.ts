@@ -223,7 +223,7 @@ export abstract class Worker {
   async #exchange(max: number, wait: number, terms: JobTerms | undefined, batch: Held[]): Promise<wire.Acquired> {
     const { lock, decode, signal } = this.#options;
     const fields = JSON.stringify({ max, wait: `${wait}ms`, lock, ...terms }).slice(1, -1);
-    const call: Call = { body: `{${fields}}`, query: { decode }, headers: EXACT_VALUES, wait, signal, finishAttempt: true, onResponse: this.noteLevel };
+    const call: Call = { body: `{${fields}}`, query: { decode }, headers: EXACT_VALUES, wait, signal, finishAttempt: true, isBounded: true, onResponse: this.noteLevel };
     if (batch.length === 0) return this.transport.json<wire.Acquired>("POST", `${this.path}/acquire`, call);
     // The node commits them before it waits.
     for (const held of batch) this.renewals.delete(held);
