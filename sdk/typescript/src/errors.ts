@@ -69,8 +69,8 @@ export class SignatureError extends PilgrimageError {
   }
 }
 
-/** Makes `instanceof` recognise errors from another copy of this package: a program can load both the ES module and CommonJS. */
-export function shareClasses(classes: Record<string, new (...parameters: never[]) => Error>): void {
+/** Makes `instanceof` recognise objects from another copy of this package: a program can load both the ES module and CommonJS. */
+export function shareClasses(classes: Record<string, new (...parameters: never[]) => object>): void {
   for (const [name, Class] of Object.entries(classes)) {
     const mark = Symbol.for(`pilgrimage.${name}`);
     Object.defineProperty(Class.prototype, mark, { value: true });

@@ -1,9 +1,11 @@
 // One delivery of a job, until it has a result or a verdict.
 
 import type { Held } from "./acknowledgements.js";
-import { jobId } from "./job_info.js";
+import type { ChildJob } from "./job_children.js";
+import { checkedId, jobId } from "./job_info.js";
 import { JobOutput } from "./job_output.js";
 import type { JobFacts, JobPolicy } from "./job_policy.js";
+import { type Spawn, spawnOf, type SpawnSite } from "./job_spawn.js";
 import { stringifyOutput } from "./json.js";
 import { withSignal } from "./signals.js";
 import { after } from "./time.js";
@@ -29,6 +31,22 @@ export interface RunningJob<T = unknown> extends AcquiredMessage<T> {
   progress(value: unknown): Promise<void>;
 }
 
+/** What a handler of `jobs.work` gets. */
+export interface PlainJob<T = unknown> extends RunningJob<T> {
+  /**
+   * Return its result to end the job with these children, each a JSON value or from `jobs.call`. `then` runs once all have ended in any way,
+   * and its result becomes this job's. It throws `Reject` for more than 100,000 children or 10 MiB.
+   */
+  spawn(children: Iterable<unknown> | AsyncIterable<unknown>, options: { then: unknown }): Promise<Spawn>;
+  /** In a `then`, the outcomes of the children, in the order of the spawn. */
+  children<Result = unknown, Input = unknown>(): AsyncGenerator<ChildJob<Result, Input>, void>;
+}
+
+/** Where a job runs: in a worker, in its child process, or in a test. */
+export interface JobSite extends SpawnSite {
+  children(parent: string, signal: AbortSignal): AsyncIterable<ChildJob>;
+}
+
 /** How long a handler that was told to stop may clean up. The worker then goes on without it, or kills its process. */
 export const STOP_TIMEOUT = 2000;
 
@@ -36,10 +54,12 @@ export type Ending = { value: unknown } | { error: unknown };
 
 /** The code that runs for a delivery, and how it is told to stop. A child process has this part of an attempt. */
 export abstract class Execution<T = unknown> {
-  readonly job: RunningJob<T>;
+  readonly job: PlainJob<T>;
   readonly id: string;
   readonly facts: JobFacts;
   isInterrupted = false;
+  /** The calls of `spawn` that have not failed. */
+  spawns = 0;
   /** Set if the handler has ignored an interruption. It resolves when the handler has ended after all. */
   abandoned: Promise<unknown> | undefined;
   /** Each ends the wait for code that is running: the handler, or the hook around it. */
@@ -51,13 +71,36 @@ export abstract class Execution<T = unknown> {
     failures: number,
     isLastAttempt: (facts: JobFacts) => boolean,
     readonly controller: AbortController,
+    private readonly site: JobSite,
   ) {
     this.id = jobId(message.topic, message);
     const acquired = acquiredMessage<T>(message);
     const { task } = acquired.headers;
     this.facts = { task: typeof task === "string" ? task : undefined, failures };
-    const own = { id: this.id, isLastAttempt: isLastAttempt(this.facts), progress: (value: unknown) => this.progress(stringifyOutput(value)) };
+    const own: Pick<PlainJob, "id" | "isLastAttempt" | "progress" | "spawn" | "children"> = {
+      id: this.id,
+      isLastAttempt: isLastAttempt(this.facts),
+      progress: (value) => this.progress(stringifyOutput(value)),
+      spawn: (children, options) => this.#spawn(children, options),
+      children: <Result, Input>(task?: { name: string }) => this.#children(task) as AsyncGenerator<ChildJob<Result, Input>, void>,
+    };
     this.job = withSignal(Object.assign(acquired, own, this.facts), controller);
+  }
+
+  #spawn(...[children, options]: Parameters<PlainJob["spawn"]>): Promise<Spawn> {
+    this.spawns++;
+    const spawn = spawnOf(children, options, this.site);
+    spawn.catch(() => this.spawns--);
+    return spawn;
+  }
+
+  async *#children(task: { name: string } | undefined): AsyncGenerator<ChildJob, void> {
+    const { headers } = this.job;
+    if (!("job-children" in headers)) throw new TypeError(`the job ${this.id} is not the then of a spawn, so it has no children to read`);
+    if (task !== undefined && typeof task?.name !== "string") throw new TypeError("children takes a task, or nothing");
+    for await (const child of this.site.children(checkedId(headers["job-parent"] as string), this.controller.signal)) {
+      if (!task || (child.task ?? task.name) === task.name) yield child;
+    }
   }
 
   /** Reports a value, which is JSON text. */
@@ -121,10 +164,11 @@ export class Attempt<T = unknown> extends Execution<T> {
     readonly message: wire.Message,
     readonly held: Held,
     policy: JobPolicy,
+    site: JobSite,
     private readonly stopping: AbortSignal,
     private readonly onProgressFailure: (error: unknown) => Promise<void>,
   ) {
-    super(message, held.failures, (facts) => held.isLastAttempt || policy.isLastAttempt(facts), held.controller);
+    super(message, held.failures, (facts) => held.isLastAttempt || policy.isLastAttempt(facts), held.controller, site);
     this.timeout = policy.timeout(this.facts);
   }
 

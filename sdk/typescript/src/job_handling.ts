@@ -3,6 +3,7 @@
 import type { Verdict } from "./acknowledgements.js";
 import { PilgrimageError } from "./errors.js";
 import type { Ending, Execution, RunningJob } from "./job_attempt.js";
+import { Spawn } from "./job_spawn.js";
 import { stringifyOutput } from "./json.js";
 import { described, isFailure, outcomeOf, type Reject, type Retry, shortened, type Snooze, withReason } from "./outcomes.js";
 import { stackTrace } from "./stack_trace.js";
@@ -12,7 +13,7 @@ import { inTraceOf } from "./trace.js";
 export type JobHook<T = unknown> = (job: RunningJob<T>, run: () => Promise<unknown>) => unknown;
 
 export interface Conclusion {
-  /** The field `value` or `error` of the job's result as JSON text, or else a verdict. */
+  /** The field `value` or `error` of the job's result or the fields of its spawn as JSON text, or else a verdict. */
   result: string | Verdict;
   stack?: string | undefined;
 }
@@ -96,6 +97,9 @@ export class Handling<T, E extends Execution<T>> {
       if (isFailure(ending.error)) this.host.report(execution.labelled(ending.error));
       return { error: ending.error, result: verdictOn(ending.error), stack: stackTrace(ending.error) };
     }
+    if (ending.value instanceof Spawn) return { value: ending.value, result: ending.value.fields };
+    // The job would otherwise succeed without its children.
+    if (execution.spawns > 0) return this.#conclude(execution, { error: new TypeError("the handler has called job.spawn, but not returned its result; write return job.spawn(…)") });
     try {
       return { value: ending.value, result: `"value":${stringifyOutput(ending.value)}` };
     } catch (error) {

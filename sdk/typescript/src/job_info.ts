@@ -1,6 +1,7 @@
 // A job's id, and what the node says about the job.
 
 import { fromBase64 } from "./bytes.js";
+import type { Priority } from "./job_options.js";
 import { keyOf, type Position } from "./records.js";
 import type * as wire from "./wire.js";
 
@@ -24,6 +25,17 @@ interface JobDetails {
   resultError?: string | undefined;
   /** The id of the job that retries it. */
   retriedAs?: string | undefined;
+  unique?: string | undefined;
+  /** Missing for `normal`. */
+  priority?: Priority | undefined;
+  /** When it expires unless it has begun. */
+  expiresAt?: number | undefined;
+  /** The id of the job that has replaced it, or of its `then`. Except in lists, the state and the result are that job's. */
+  successor?: string | undefined;
+  /** The id of the job that has spawned it. */
+  parent?: string | undefined;
+  /** Set for a job that has spawned, and for its `then`. */
+  children?: { total: number; ended: number } | undefined;
 }
 
 /** A job as its callers see it. `Result` and `Progress` are what you expect; they are not checked. */
@@ -56,8 +68,14 @@ export function checkedId(id: string): string {
   throw new TypeError(`${given} is not a job's id, which is TOPIC:PARTITION:OFFSET:TIMESTAMP`);
 }
 
+/** The job's last error, or why it is done without a result. */
+export function errorOf(job: JobInfo): string | undefined {
+  if (job.state !== "done") return job.lastError;
+  return job.result !== undefined ? undefined : (job.resultError ?? (job.resultExpired ? "retention has deleted its result" : "it has no result"));
+}
+
 /** The details are enumerable only on request, because older programs compare whole jobs, or send them to browsers. */
-export function jobInfo<Result, Progress>(job: wire.Job, enumerable = false): JobInfo<Result, Progress> {
+export function jobInfo<Result, Progress>(job: wire.Job & Pick<JobDetails, "unique" | "priority" | "successor" | "parent" | "children"> & { expires_at?: number }, enumerable = false): JobInfo<Result, Progress> {
   const info = {
     id: job.id,
     key: keyOf(job),
@@ -79,6 +97,12 @@ export function jobInfo<Result, Progress>(job: wire.Job, enumerable = false): Jo
     resultExpired: job.result_expired ?? undefined,
     resultError: job.result_error ?? undefined,
     retriedAs: job.retried_as ?? undefined,
+    unique: job.unique ?? undefined,
+    priority: job.priority ?? undefined,
+    expiresAt: job.expires_at ?? undefined,
+    successor: job.successor ?? undefined,
+    parent: job.parent ?? undefined,
+    children: job.children ?? undefined,
   };
   for (const [name, value] of Object.entries(details)) {
     if (value !== undefined) Object.defineProperty(info, name, { value, enumerable, writable: true, configurable: true });

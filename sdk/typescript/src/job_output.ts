@@ -4,6 +4,7 @@ import type { Held } from "./acknowledgements.js";
 import { byteLength, randomId } from "./bytes.js";
 import { PilgrimageError } from "./errors.js";
 import type { Gate } from "./gate.js";
+import { isSpawn } from "./job_spawn.js";
 import { Condition, sleep } from "./time.js";
 import type { Call, Transport } from "./transport.js";
 
@@ -68,7 +69,7 @@ export class JobOutput {
     this.#aborted.signal.throwIfAborted();
   }
 
-  /** Stores the result, which is the field `value` or `error` as JSON text, and so accepts the job. A retry is safe, because it has the same bytes. */
+  /** Stores the result or the spawn, whose fields are JSON text, and so accepts the job. A retry is safe, because it has the same bytes. */
   async store(result: string, gate: Gate | undefined): Promise<void> {
     const { signal } = this.#aborted;
     const paced: NonNullable<Call["inTurn"]> = async (attempt) => {
@@ -76,7 +77,7 @@ export class JobOutput {
       if (reply.status === 429) await sleep(OVERLOAD_PAUSE, signal);
       return reply;
     };
-    await this.#post("result", result, gate && { inTurn: (attempt) => gate.pass(() => paced(attempt), signal, result.length) });
+    await this.#post(isSpawn(result) ? "spawn" : "result", result, gate && { inTurn: (attempt) => gate.pass(() => paced(attempt), signal, result.length) });
   }
 
   /** Ends the requests. All calls then reject with `reason`. */

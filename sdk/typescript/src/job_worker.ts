@@ -3,11 +3,14 @@ import { byteLength } from "./bytes.js";
 import { AuthError, hasCode, lockLost, PilgrimageError, timeoutError } from "./errors.js";
 import { Gate } from "./gate.js";
 import { processIsolation } from "./isolation.js";
-import { Attempt, type RunningJob, STOP_TIMEOUT } from "./job_attempt.js";
+import { Attempt, type JobSite, type PlainJob, STOP_TIMEOUT } from "./job_attempt.js";
 import { checkJobs } from "./job_check.js";
+import { readChildren } from "./job_children.js";
 import { type Conclusion, detailOf, Handling, type JobHook, resultError } from "./job_handling.js";
 import { type JobPolicy, plainPolicy } from "./job_policy.js";
 import type { JobProcess, JobProcesses } from "./job_processes.js";
+import { isSpawn } from "./job_spawn.js";
+import { pathOf } from "./options.js";
 import { described, Reject, Retry, Snooze } from "./outcomes.js";
 import type { Standby } from "./standby.js";
 import { after, type Duration, milliseconds, sleep } from "./time.js";
@@ -76,6 +79,7 @@ export class JobWorker<T> extends Worker {
   protected readonly drainsFirst = false;
   protected override readonly snoozesLast = true;
   readonly #attempts = new Map<Held, Attempt>();
+  readonly #site: JobSite;
   readonly #largeResults = new Gate(RESULTS_LENGTH);
   readonly #stopping = new AbortController();
   readonly #shutdown = Object.assign(new Error("the worker is shutting down"), { name: "AbortError" });
@@ -91,11 +95,12 @@ export class JobWorker<T> extends Worker {
 
   constructor(
     transport: Transport,
-    path: string,
-    private readonly handler: (job: RunningJob<T>) => unknown,
+    queue: string,
+    private readonly handler: (job: PlainJob<T>) => unknown,
     private readonly parts: JobWorkerParts = {},
   ) {
-    super(transport, path);
+    super(transport, pathOf("queues", queue));
+    this.#site = { queue, runsTasks: parts.policy !== undefined, children: (parent, signal) => readChildren(transport, `${this.path}/jobs/${parent}`, signal) };
   }
 
   override async run({ timeout = Infinity, grace = GRACE, around, signal, ...options }: JobWorkOptions<T>): Promise<void> {
@@ -208,7 +213,7 @@ export class JobWorker<T> extends Worker {
     if (processes && !child) return new Snooze();
     // With a standby, a handler can get more time than the deadline allows, and this process enforces the timeout even if it is blocked.
     held.movesDeadline = standby !== undefined;
-    const attempt: Attempt<T> = new Attempt(this.transport, this.path, message, held, this.#policy, signal, (error) => this.#onProgressFailure(attempt, error));
+    const attempt: Attempt<T> = new Attempt(this.transport, this.path, message, held, this.#policy, this.#site, signal, (error) => this.#onProgressFailure(attempt, error));
     this.#attempts.set(held, attempt);
     this.#isolation.onBegin(held, attempt.startedAt);
     standby?.onBegin(held, attempt.timeout + STOP_TIMEOUT + abandonedWait(attempt.timeout));
@@ -312,7 +317,9 @@ export class JobWorker<T> extends Worker {
   #toStore(attempt: Attempt, result: string): Result | Completion {
     const { id, held } = attempt;
     const bytes = byteLength(result);
-    const storeAlone = () => this.#storeAlone(attempt, result, bytes > SHARED_RESULT_BYTES ? this.#largeResults : undefined);
+    const gate = bytes > SHARED_RESULT_BYTES ? this.#largeResults : undefined;
+    if (isSpawn(result)) return () => this.#storeSpawn(attempt, result, gate);
+    const storeAlone = () => this.#storeAlone(attempt, result, gate);
     // What has named no level may be a mock, which expects a request for each result.
     if (bytes > SHARED_RESULT_BYTES || this.level === 0) return storeAlone;
     const entry = `{"token":${JSON.stringify(held.token)},"id":"${id}",${result},"has_progress":${attempt.hasOutput}}`;
@@ -331,6 +338,20 @@ export class JobWorker<T> extends Worker {
       if (concernsEveryJob(error)) this.#end(error);
       const concernsValue = result.startsWith('"value"') && error instanceof PilgrimageError && !error.retryable && !concernsEveryJob(error);
       return concernsValue && isField(instead) ? this.#storeAlone(attempt, instead) : "accept";
+    }
+  }
+
+  /** Unlike a result, a spawn cannot be left out, so a job whose spawn is not stored is never accepted. */
+  async #storeSpawn(attempt: Attempt, fields: string, gate: Gate | undefined): Promise<Verdict | undefined> {
+    try {
+      await attempt.output.store(fields, gate);
+      return undefined;
+    } catch (error) {
+      if (attempt.held.loss || hasCode(error, "lock_lost") || !(error instanceof PilgrimageError)) return this.#verdictAfter(error, attempt);
+      this.transport.report(attempt.labelled(error));
+      // Only a shutdown ends the retries in an outage.
+      if (error.retryable || error.status === 503) return new Snooze();
+      return new Reject(`the children cannot be stored: ${error.problem?.detail ?? `a proxy has responded with status ${error.status}`}`);
     }
   }
 

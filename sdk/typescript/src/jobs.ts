@@ -3,12 +3,16 @@ import type { Client, PublishOptions } from "./client.js";
 import type { Consumers } from "./consumers.js";
 import { hasCode } from "./errors.js";
 import { IN_WORKERD } from "./host.js";
-import type { RunningJob } from "./job_attempt.js";
+import type { PlainJob } from "./job_attempt.js";
+import { type ChildJob, readChildren } from "./job_children.js";
 import { type JobEvent, jobEvents, type JobStateEvent } from "./job_events.js";
 import { checkedId, jobId, type JobInfo, jobInfo } from "./job_info.js";
 import { submitInBulk } from "./job_bulk.js";
 import { LONG_WAIT } from "./job_feeds.js";
+import { hasJobOptions, JOB_OPTIONS, type JobOptions, type JobRoute, routeOf, type UniqueName, withJobHeaders } from "./job_options.js";
+import { CALL_OPTIONS, type CallOptions, callTerms, JobCall } from "./job_spawn.js";
 import { JobWorker, type JobWorkOptions } from "./job_worker.js";
+import { stringify } from "./json.js";
 import { PAGE_MAX } from "./messages.js";
 import { integer, onlyOptions, pathOf, timeLimit } from "./options.js";
 import { longPoll } from "./polls.js";
@@ -19,7 +23,7 @@ import { type Duration, durationText, milliseconds, sleep } from "./time.js";
 import { baseUrls, type Call, queryString, type Transport } from "./transport.js";
 import type * as wire from "./wire.js";
 
-export interface SubmitOptions extends Omit<PublishOptions, "expectedOffset"> {
+export interface SubmitOptions<Unique = string> extends Omit<PublishOptions, "expectedOffset">, JobOptions<Unique> {
   /** One of the queue's topics. Default: that of the queue's name. */
   topic?: string | undefined;
   /** How long all attempts to store the job may take together. Default: only the client's `timeout` and `retryFor` limit them. */
@@ -36,7 +40,7 @@ export interface GetJobOptions {
 }
 
 /** A retry is also `waiting` once it is due, and `delayed` before that. */
-export type JobFilter = "all" | "waiting" | "delayed" | "running" | "retrying" | "done" | "dead" | "cancelled" | "not_reached" | "in_flight";
+export type JobFilter = "all" | "waiting" | "delayed" | "running" | "retrying" | "done" | "dead" | "cancelled" | "expired" | "not_reached" | "in_flight";
 
 interface ListOptions {
   state?: JobFilter | readonly JobFilter[] | undefined;
@@ -66,7 +70,7 @@ export interface EventsUrlOptions {
   baseUrl?: string | undefined;
 }
 
-const SUBMIT_OPTIONS = [...RECORD_OPTIONS, "topic", "encode", "idempotencyKey", "deadline"] as const;
+const SUBMIT_OPTIONS = [...RECORD_OPTIONS, ...JOB_OPTIONS, "topic", "encode", "idempotencyKey", "deadline"] as const;
 /** A node that is shutting down responds at once, and must not be polled in a tight loop. */
 const POLL_BACKOFF = 100;
 
@@ -102,35 +106,49 @@ export class Jobs {
 
   async #submit(value: unknown, options: SubmitOptions): Promise<string> {
     onlyOptions(options, SUBMIT_OPTIONS);
-    const publish = options.deadline === undefined && this.#replacedPublish();
+    const route = routeOf(this.#queue, options);
+    const publish = options.deadline === undefined && !hasJobOptions(options) && this.#replacedPublish();
     if (publish) {
-      const { topic = this.#queue, ...record } = options;
-      delete record.deadline;
-      return jobId(topic, await publish(topic, value, record));
+      const record = { ...options };
+      for (const name of [...JOB_OPTIONS, "topic", "deadline"] as const) delete record[name];
+      return jobId(route.topic, await publish(route.topic, value, record));
     }
-    const write = new Write(value, options);
+    const write = new Write(value, withJobHeaders(options, options.unique));
     const token = this.#transport.callerToken();
-    return await this.#sharing.submits(this.#target(options, token && (await token))).add(write);
+    return await this.#sharing.submits(this.#target(route, options, token && (await token))).add(write);
   }
 
   /**
    * Stores a job for each value in full requests, one after another, and returns the ids in order. `deadline` is for each request.
    * If it fails, the error has the `ids` of the earlier requests, whose jobs are stored.
    */
-  submitMany(values: Iterable<unknown> | AsyncIterable<unknown>, options: SubmitOptions = {}): Promise<string[]> {
+  submitMany<T>(values: Iterable<T> | AsyncIterable<T>, options: SubmitOptions<UniqueName<T>> = {}): Promise<string[]> {
     return this.#transport.writes.track(this.#submitMany(values, options));
   }
 
-  async #submitMany(values: Iterable<unknown> | AsyncIterable<unknown>, options: SubmitOptions): Promise<string[]> {
+  async #submitMany<T>(values: Iterable<T> | AsyncIterable<T>, options: SubmitOptions<UniqueName<T>>): Promise<string[]> {
     onlyOptions(options, SUBMIT_OPTIONS);
+    const route = routeOf(this.#queue, options);
     return submitInBulk(values, options, async ({ records, headers }) => {
-      const to = this.#target(options, await this.#transport.callerToken());
+      const to = this.#target(route, options, await this.#transport.callerToken());
       return this.#sharing.appendJobs(to, records, { headers, deadline: performance.now() + to.deadline }, false);
     });
   }
 
-  #target({ topic = this.#queue, encode = false, deadline = Infinity }: SubmitOptions, token: string | undefined): JobTarget {
-    return { queuePath: this.#path, topic, encode, token, deadline: timeLimit("deadline", deadline) };
+  #target({ topic, priority }: JobRoute, { encode = false, deadline = Infinity }: SubmitOptions<unknown>, token: string | undefined): JobTarget {
+    return { queuePath: this.#path, topic, priority, encode, token, deadline: timeLimit("deadline", deadline) };
+  }
+
+  /** A job with options for `job.spawn`, which also takes plain values. It makes no request. */
+  call(value: unknown, options: CallOptions = {}): JobCall {
+    onlyOptions(options, CALL_OPTIONS);
+    return new JobCall(callTerms(this.#queue, options), stringify(value));
+  }
+
+  /** The children of a job, in the order of its spawn. A job that has not spawned gets a `NotFoundError`. */
+  children<Result = unknown, Input = unknown>(id: string, options: { signal?: AbortSignal | undefined } = {}): AsyncGenerator<ChildJob<Result, Input>, void> {
+    onlyOptions(options, ["signal"]);
+    return readChildren(this.#transport, this.#pathOf(id), options.signal) as AsyncGenerator<ChildJob<Result, Input>, void>;
   }
 
   /** Returns a job as soon as it has ended, or else as it is after `wait`. The wait outlasts outages, which only `signal` keeps from prolonging it. */
@@ -248,9 +266,9 @@ export class Jobs {
    * Runs `handler` for each job until `signal` aborts. What it returns is stored as the job's result, in JSON. If it throws,
    * the job is delivered again; see also `Reject`, `Retry` and `Snooze`.
    */
-  async work<T = unknown>(handler: (job: RunningJob<T>) => unknown, options: JobWorkOptions<T> = {}): Promise<void> {
+  async work<T = unknown>(handler: (job: PlainJob<T>) => unknown, options: JobWorkOptions<T> = {}): Promise<void> {
     onlyOptions(options, ["concurrency", "timeout", "grace", "around", "lock", "decode", "signal"]);
-    await this.#consumers.run(handler, options.signal, (handler, signal) => new JobWorker(this.#transport, this.#path, handler).run({ ...options, signal }), true);
+    await this.#consumers.run(handler, options.signal, (handler, signal) => new JobWorker(this.#transport, this.#queue, handler).run({ ...options, signal }), true);
   }
 
   #pathOf(id: string): string {

@@ -50,6 +50,12 @@ function headerPair([name, value]: readonly [string, HeaderValue]): wire.HeaderP
   return [name, value];
 }
 
+export function headerPairs(headers: RecordOptions["headers"]): ReadonlyArray<readonly [string, HeaderValue]> {
+  return !headers ? [] : Symbol.iterator in headers ? [...headers] : Object.entries(headers);
+}
+
+export const dueHeader = (delay: Duration | Date): wire.HeaderPair => (isDate(delay) ? ["deliver-at", delay.toISOString()] : ["deliver-after", durationText("delay", delay)!]);
+
 /** Serialises a record once, so that every retry sends the same bytes, whatever becomes of the arguments. `trace` adds headers. */
 export function serialise(value: unknown, options: RecordOptions, encode: boolean, trace = currentTrace()): string {
   const { key, headers, delay, partition, timestamp } = options;
@@ -65,11 +71,8 @@ export function serialise(value: unknown, options: RecordOptions, encode: boolea
   else if (isBytes(key)) record.key_base64 = toBase64(key);
   else if (key != null) throw new TypeError("the key must be a string or a Uint8Array");
 
-  if (headers) record.headers = (Symbol.iterator in headers ? [...headers] : Object.entries(headers)).map(headerPair);
-  if (delay !== undefined) {
-    const due: wire.HeaderPair = isDate(delay) ? ["deliver-at", delay.toISOString()] : ["deliver-after", durationText("delay", delay)!];
-    record.headers = [...((record.headers ?? []) as wire.HeaderPair[]), due];
-  }
+  if (headers) record.headers = headerPairs(headers).map(headerPair);
+  if (delay !== undefined) record.headers = [...((record.headers ?? []) as wire.HeaderPair[]), dueHeader(delay)];
   const own = (record.headers ?? []) as wire.HeaderPair[];
   if (trace.traceparent && !own.some(([name]) => isTraceHeader(name))) record.headers = [...own, ...Object.entries(trace)];
   if (partition !== undefined) record.partition = integer("partition", partition, 0, 2 ** 31);

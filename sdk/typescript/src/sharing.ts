@@ -2,6 +2,7 @@
 
 import { Gate } from "./gate.js";
 import { jobId } from "./job_info.js";
+import type { JobRoute } from "./job_options.js";
 import { postJobs } from "./job_route.js";
 import { Feeds } from "./job_feeds.js";
 import { pathOf } from "./options.js";
@@ -16,9 +17,8 @@ import type * as wire from "./wire.js";
 type Token = string | undefined;
 
 /** What the jobs of one request have in common. */
-export interface JobTarget {
+export interface JobTarget extends JobRoute {
   queuePath: string;
-  topic: string;
   encode: boolean;
   token: Token;
   /** How long all attempts of a request may take together. */
@@ -57,23 +57,23 @@ export class Sharing {
   }
 
   submits(to: JobTarget): Lane<string> {
-    const { queuePath, topic, encode, token, deadline } = to;
-    return this.#submits.get(`${queuePath} ${pathOf("topics", topic)} ${encode} ${deadline} ${token}`, () => {
+    const { queuePath, topic, priority, encode, token, deadline } = to;
+    return this.#submits.get(`${queuePath} ${pathOf("topics", topic)} ${priority} ${encode} ${deadline} ${token}`, () => {
       const append = (records: string[], call: Call) => this.appendJobs(to, records, call, true);
       return new Lane({ append, valueAt: (position) => jobId(topic, position), deadline }, this.transport);
     });
   }
 
   /** Stores jobs in one request, and returns their ids. With `mayFollow`, its response can also bring their endings. */
-  async appendJobs({ queuePath, topic, encode, token, deadline }: JobTarget, records: string[], own: Call, mayFollow: boolean): Promise<string[]> {
-    if (!this.transport.mayShare()) {
+  async appendJobs({ queuePath, topic, priority, encode, token, deadline }: JobTarget, records: string[], own: Call, mayFollow: boolean): Promise<string[]> {
+    if (!priority && !this.transport.mayShare()) {
       const positions = await this.append(pathOf("topics", topic), records, { ...asJobs(own, queuePath), token, query: { encode } });
       return positions.map((position) => jobId(topic, position));
     }
     const waits = this.waits(queuePath, topic, token);
-    const follows = mayFollow && deadline >= FOLLOW_DEADLINE_MIN && this.#submitting < FOLLOWING_SUBMITS_MAX;
+    const follows = mayFollow && this.transport.mayShare() && deadline >= FOLLOW_DEADLINE_MIN && this.#submitting < FOLLOWING_SUBMITS_MAX;
     const [wait, sentAt] = [follows ? waits.submitWait() : 0, performance.now()];
-    const query = { topic, encode, wait: wait > 0 && `${wait}ms` };
+    const query = { topic: !priority && topic, priority, encode, wait: wait > 0 && `${wait}ms` };
     const call: Call = { ...own, token, query, wait, body: `{"jobs":[${records.join(",")}]}`, hasRecords: true };
     this.#submitting++;
     try {

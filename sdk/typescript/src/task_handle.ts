@@ -1,12 +1,13 @@
 // The job of a task, as its caller follows it.
 
 import { NotFoundError, shareClasses } from "./errors.js";
-import type { JobInfo, JobState } from "./job_info.js";
+import type { ChildJob } from "./job_children.js";
+import { errorOf, type JobInfo, type JobState } from "./job_info.js";
 import type { EventsUrlOptions, GetJobOptions, Jobs } from "./jobs.js";
 import { onlyOptions } from "./options.js";
 
 /** Where the jobs of a queue are: in the cluster, or in the memory of a test. */
-export type JobStore = Pick<Jobs, "submit" | "submitMany" | "get" | "cancel" | "eventsUrl">;
+export type JobStore = Pick<Jobs, "submit" | "submitMany" | "get" | "cancel" | "children" | "eventsUrl">;
 
 /** A job has no result to return. The stack trace of its last failure follows that of this error. */
 export class TaskError extends Error {
@@ -19,7 +20,7 @@ export class TaskError extends Error {
     task: string,
     readonly job: JobInfo,
   ) {
-    const error = job.state === "done" ? (job.resultError ?? (job.resultExpired ? "retention has deleted its result" : "it has no result")) : job.lastError;
+    const error = errorOf(job);
     super(`task ${task}: the job ${job.id} ${job.ended ? "is" : "has not ended, and is"} ${job.state}${error ? `: ${error}` : ""}`);
     this.state = job.state;
     this.error = error;
@@ -27,7 +28,7 @@ export class TaskError extends Error {
   }
 }
 
-/** The job is dead or cancelled, or it is done and its result was not stored or has expired. */
+/** The job is dead, cancelled or expired, or it is done and its result was not stored or has expired. */
 export class TaskFailedError extends TaskError {
   override name = "TaskFailedError";
 }
@@ -74,10 +75,17 @@ export class TaskHandle<Result = unknown> {
     return job.result;
   }
 
-  /** Cancels the job in any state, and returns it. One that has ended stays as it is. */
+  /** Cancels the job in any state, with its children and its `then`, and returns it. One that has ended stays as it is. */
   async cancel(): Promise<JobInfo<Result>> {
     await this.get();
     return this.#jobs.cancel(this.id);
+  }
+
+  /** The jobs that it has spawned, in their order. If it has not spawned, that is a `NotFoundError`. */
+  async *children<ChildResult = unknown, Input = unknown>(options: Pick<GetJobOptions, "signal"> = {}): AsyncGenerator<ChildJob<ChildResult, Input>, void> {
+    onlyOptions(options, ["signal"]);
+    await this.get(options);
+    yield* this.#jobs.children(this.id, options);
   }
 
   /** The URL for a page's `EventSource`. Ids can be guessed, so check first that the job is the user's. */

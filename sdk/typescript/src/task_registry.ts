@@ -1,13 +1,13 @@
 // The tasks of an app by their names. A job can run nothing else.
 
-import type { RunningJob } from "./job_attempt.js";
+import type { PlainJob } from "./job_attempt.js";
 import { isFailure } from "./outcomes.js";
 import { type TaskRules, taskPolicy } from "./task_rules.js";
 import { isPending } from "./task_values.js";
 import { inSpan } from "./trace.js";
 
 export interface DeclaredTask extends TaskRules {
-  handler(argument: unknown, job: RunningJob): unknown;
+  handler(argument: unknown, job: PlainJob): unknown;
 }
 
 export class Registry {
@@ -35,7 +35,7 @@ export class Registry {
   }
 }
 
-export function runTask({ name, argument, handler }: DeclaredTask, job: RunningJob): unknown {
+export function runTask({ name, argument, handler }: DeclaredTask, job: PlainJob): unknown {
   const run = () => {
     const decoded = argument.decode(job.value);
     return isPending(decoded) ? decoded.then(({ value }) => handler(value, job)) : handler(decoded.value, job);

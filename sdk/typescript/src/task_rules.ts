@@ -1,5 +1,6 @@
 // A task's options, and what becomes of its failures. `sdk/tasks.json` has the cases that all clients share.
 
+import { checkJobOptions, type Priority } from "./job_options.js";
 import type { JobPolicy } from "./job_policy.js";
 import { integer, onlyOptions, timeLimit } from "./options.js";
 import { Reject, Retry, Snooze } from "./outcomes.js";
@@ -32,6 +33,10 @@ export interface TaskOptions<Arguments = unknown> {
   timeout?: Duration | undefined;
   /** Default: the app's. */
   queue?: string | undefined;
+  /** That of its submits, unless they give `priority` or `topic`. Ticks of `cron` are `normal`, and spawned jobs have their parent's. */
+  priority?: Priority | undefined;
+  /** That of its submits and of its calls as a child, unless they give their own. Ticks of `cron` and a `then` never expire. */
+  expires?: Duration | undefined;
   /** Runs the task without an argument at these times: five fields, or a name such as `@daily`. */
   cron?: string | undefined;
   /** The IANA time zone of `cron`. Default: UTC. */
@@ -49,13 +54,15 @@ export interface TaskRules {
   maxBackoff: number;
   jitter: boolean;
   timeout: number;
+  priority: Priority | undefined;
+  expires: Duration | undefined;
   cron: string | undefined;
   timezone: string | undefined;
   onDead: ((job: DeadJob) => unknown) | undefined;
   argument: Argument;
 }
 
-const OPTIONS = ["retries", "backoff", "maxBackoff", "jitter", "timeout", "queue", "cron", "timezone", "onDead", "input"] as const;
+const OPTIONS = ["retries", "backoff", "maxBackoff", "jitter", "timeout", "queue", "priority", "expires", "cron", "timezone", "onDead", "input"] as const;
 /** A queue allows 1,000 deliveries, of which the first attempt takes one, and one is kept for a crash. */
 const RETRIES_MAX = 998;
 const BACKOFF_MAX = 7 * 864e5;
@@ -80,7 +87,8 @@ function checkedBackoff(name: string, duration: Duration): number {
 
 function checkedOptions(name: string, options: TaskOptions & { input?: StandardSchema }, appQueue: string): TaskRules {
   onlyOptions(options, OPTIONS);
-  const { retries = 3, backoff = "1s", maxBackoff = "10m", jitter = true, timeout = Infinity, queue = appQueue, cron, timezone, onDead, input } = options;
+  const { retries = 3, backoff = "1s", maxBackoff = "10m", jitter = true, timeout = Infinity, queue = appQueue, priority, expires, cron, timezone, onDead, input } = options;
+  checkJobOptions({ priority, expires });
   if (typeof jitter !== "boolean") throw new TypeError("jitter must be true or false");
   if (cron !== undefined && (typeof cron !== "string" || !cron.trim())) throw new TypeError('cron must be a text such as "0 3 * * *"');
   if (timezone !== undefined && (typeof timezone !== "string" || cron === undefined)) throw new TypeError('timezone must be a name such as "Europe/Berlin", and needs cron');
@@ -96,6 +104,8 @@ function checkedOptions(name: string, options: TaskOptions & { input?: StandardS
     maxBackoff: checkedBackoff("maxBackoff", maxBackoff),
     jitter,
     timeout: timeLimit("timeout", timeout),
+    priority,
+    expires,
     cron,
     timezone,
     onDead,

@@ -1,7 +1,7 @@
 // The handlers with which job workers run an app's tasks and their `onDead` hooks.
 
 import { NotFoundError } from "./errors.js";
-import type { RunningJob } from "./job_attempt.js";
+import type { PlainJob, RunningJob } from "./job_attempt.js";
 import { plainPolicy } from "./job_policy.js";
 import { pathOf } from "./options.js";
 import { Reject } from "./outcomes.js";
@@ -39,7 +39,7 @@ class TaskHandlers {
     private readonly registry: Registry,
   ) {}
 
-  runJob(job: RunningJob): unknown {
+  runJob(job: PlainJob): unknown {
     if (job.task === undefined) throw new Reject("the job has no header task, so it names nothing to run");
     const task = this.registry.get(job.task);
     return task ? runTask(task, job) : this.#onUnknownJob(job, job.task);

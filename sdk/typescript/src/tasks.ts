@@ -1,11 +1,11 @@
 // An app: named tasks on shared queues.
 
 import type { Client } from "./client.js";
-import type { RunningJob } from "./job_attempt.js";
+import type { Spawn } from "./job_spawn.js";
 import type { JobHook } from "./job_worker.js";
 import type { Jobs } from "./jobs.js";
 import { onlyOptions, timeLimit } from "./options.js";
-import { Task } from "./task.js";
+import { Task, type TaskJob } from "./task.js";
 import { Registry } from "./task_registry.js";
 import { checkedQueue, type TaskOptions, taskRules } from "./task_rules.js";
 import { TestJobs } from "./task_testing.js";
@@ -28,7 +28,10 @@ export interface TaskWorkOptions extends SharedWorkOptions {
   queues?: readonly string[] | undefined;
 }
 
-export type TaskHandler<Argument, Result> = (argument: Argument, job: RunningJob) => Result;
+export type TaskHandler<Argument, Result> = (argument: Argument, job: TaskJob) => Result;
+
+/** What callers get from a handler that returns `Returned`. For a spawn, that is the result of its `then`. */
+export type TaskResult<Returned> = Returned extends Spawn<infer Result> ? Result : AsJson<Returned>;
 
 /** The argument of a handler that declares none. */
 export type NoArgument = Record<string, never>;
@@ -68,15 +71,15 @@ export class Tasks {
     name: string,
     options: TaskOptions<AsJson<Input>> & { input: StandardSchema<Input, Argument> } & CronFor<Input>,
     handler: TaskHandler<Argument, Result>,
-  ): Task<Input, AsJson<Awaited<Result>>>;
+  ): Task<Input, TaskResult<Awaited<Result>>>;
   /** Declares a task whose argument is plain JSON. Its type is that of the handler's first parameter, and is not checked in the worker. */
   task<Argument = NoArgument, Result = unknown>(
     name: string,
     options: TaskOptions & { input?: undefined } & CronFor<Argument>,
     handler: TaskHandler<Argument, Result>,
-  ): Task<InputFor<Argument>, AsJson<Awaited<Result>>>;
+  ): Task<InputFor<Argument>, TaskResult<Awaited<Result>>>;
   /** Declares a task with the default options. */
-  task<Argument = NoArgument, Result = unknown>(name: string, handler: TaskHandler<Argument, Result>): Task<InputFor<Argument>, AsJson<Awaited<Result>>>;
+  task<Argument = NoArgument, Result = unknown>(name: string, handler: TaskHandler<Argument, Result>): Task<InputFor<Argument>, TaskResult<Awaited<Result>>>;
   task(name: string, ...rest: [TaskOptions, TaskHandler<never, unknown>] | [TaskHandler<never, unknown>]): unknown {
     const [options, handler] = rest.length === 1 ? [{}, ...rest] : rest;
     const rules = taskRules(name, options, this.#registry.queue);

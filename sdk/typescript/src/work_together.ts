@@ -1,17 +1,17 @@
 // Runs the workers of several queues as one.
 
 import type { Consumers } from "./consumers.js";
-import type { RunningJob } from "./job_attempt.js";
+import type { PlainJob } from "./job_attempt.js";
 import type { JobPolicy } from "./job_policy.js";
 import { type JobHook, JobWorker, type JobWorkerParts, type JobWorkOptions } from "./job_worker.js";
-import { onlyOptions, pathOf } from "./options.js";
+import { onlyOptions } from "./options.js";
 import { onAbort } from "./signals.js";
 import { Standby } from "./standby.js";
 import type { Transport } from "./transport.js";
 
 export interface QueueWork {
   queue: string;
-  handler: (job: RunningJob) => unknown;
+  handler: (job: PlainJob) => unknown;
   /** Default: no timeout, and the queue's retries. */
   policy?: JobPolicy | undefined;
   /** Set for a queue that has few jobs. It gets one handler or process, whatever the options say. */
@@ -42,9 +42,9 @@ export type SharedWorkOptions = Pick<JobWorkOptions, "concurrency" | "grace" | "
 export async function workTogether(transport: Transport, consumers: Consumers, plan: WorkPlan, options: SharedWorkOptions): Promise<void> {
   onlyOptions(options, ["concurrency", "grace", "around", "lock", "signal"]);
   const command = (options as { [COMMAND]?: CommandPart })[COMMAND];
-  const callHandler = ({ handler }: QueueWork, job: RunningJob) => handler(job);
+  const callHandler = ({ handler }: QueueWork, job: PlainJob) => handler(job);
   await consumers.run(callHandler, options.signal, async (call, outer) => {
-    const workers = plan.workers.map((each) => ({ ...each, handler: (job: RunningJob) => call(each, job) }));
+    const workers = plan.workers.map((each) => ({ ...each, handler: (job: PlainJob) => call(each, job) }));
     if (command && "serve" in command) return command.serve(workers, options.around, transport.report);
     const [stop, ended] = [new AbortController(), new AbortController()];
     const { signal } = stop;
@@ -54,7 +54,7 @@ export async function workTogether(transport: Transport, consumers: Consumers, p
       stop.abort();
     };
     const work = async (each: QueueWork, parts: JobWorkerParts) => {
-      const worker = new JobWorker(transport, pathOf("queues", each.queue), each.handler, { policy: each.policy, ...parts });
+      const worker = new JobWorker(transport, each.queue, each.handler, { policy: each.policy, ...parts });
       await worker.run({ ...options, concurrency: each.isSerial ? 1 : options.concurrency, signal });
     };
     if (outer.aborted) return;

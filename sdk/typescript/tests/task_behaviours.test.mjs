@@ -1,19 +1,14 @@
 // One suite for `app.testing()` and for a real node, so that a test that passes without a node tells the truth.
 
 import assert from "node:assert/strict";
-import { before, describe, test } from "node:test";
-import { NotFoundError, Reject, Retry, Snooze, TaskFailedError, TaskPendingError } from "pilgrimage-client";
+import { NotFoundError, Reject, Retry, Snooze, TaskPendingError } from "pilgrimage-client";
 import { untilStopped } from "./job_support.mjs";
-import { range, start, stopNodesAfterwards, until } from "./support.mjs";
-import { newApp, offlineApp, schemaLibrary, startWork, WAIT } from "./task_support.mjs";
+import { range, until } from "./support.mjs";
+import { failureOf, schemaLibrary, WAIT, withAndWithoutNode } from "./task_support.mjs";
 
 const { z } = await schemaLibrary("zod");
-const failureOf = (handle) => handle.result(WAIT).then(assert.fail, (error) => (assert.ok(error instanceof TaskFailedError, error), error));
 
-/** `begin(t)` returns an app, and a function that begins to run its jobs. */
-function behaviours(begin) {
-  const behaviour = (name, check) => test(name, (t) => check(...begin(t)));
-
+function behaviours(behaviour) {
   behaviour("a task gets its argument and its job, and the caller its result", async (app, run) => {
     const echo = app.task("echo", (argument) => argument);
     const facts = app.task("facts", async (_, job) => {
@@ -146,23 +141,4 @@ function behaviours(begin) {
   });
 }
 
-describe("tasks in app.testing()", () => {
-  behaviours((t) => {
-    const app = offlineApp();
-    const jobs = app.testing();
-    let draining;
-    t.after(() => draining);
-    return [app, () => (draining = jobs.drain())];
-  });
-});
-
-describe("tasks on a node", { concurrency: true }, () => {
-  let [node, count] = [undefined, 0];
-  before(async () => (node = await start(["--partitions", "1"])));
-  stopNodesAfterwards();
-
-  behaviours((t) => {
-    const app = newApp(node.url, { queue: `app${count++}`, deadline: "2m" });
-    return [app, () => startWork(t, app)];
-  });
-});
+withAndWithoutNode("tasks", behaviours);

@@ -53,7 +53,16 @@ describe("declarations", () => {
     assert.throws(() => app.task("b", function* () {}), /not a generator/);
     assert.throws(() => app.task("b", { input: {} }, () => {}), /input must be a Standard Schema/);
     assert.throws(() => app.task("b", { cron: "@daily", input: z.object({ day: z.string() }) }, () => {}), /cron submits no argument, but the argument day/);
-    assert.throws(() => task.options({ priority: 1 }), /unknown option priority/);
+    assert.throws(() => task.options({ attempts: 1 }), /unknown option attempts/);
+    assert.throws(() => task.options({ priority: 1 }), /priority must be one of critical, high, normal, low, not a value of the type number/);
+    assert.throws(() => app.task("b", { priority: "urgent" }, () => {}), /task b: priority must be one of .*, not "urgent"/);
+    assert.throws(() => app.task("b", { expires: 0 }, () => {}), /task b: expires must be greater than 0/);
+    for (const [name, value] of Object.entries({ key: "k", topic: "t", priority: "low", unique: "u", maxDelay: 1, idempotencyKey: "i" })) {
+      assert.throws(() => task.options({ [name]: value }).call(), new RegExp(`task a: a call cannot have ${name};`));
+    }
+    assert.throws(() => task.call({ at: new Date() }), /the argument at is an instance of Date/);
+    assert.throws(() => task.call({}, { delay: "1m" }), /call takes one argument/);
+    assert.throws(() => task.options({ headers: { raw: new Uint8Array(1) } }).call(), /the header raw must be a string/);
     assert.throws(() => task.options({ headers: { task: "b" } }), /the header task is reserved/);
     assert.throws(() => task.handle("17"), { name: "NotFoundError", message: /"17" is not a job's id/ });
     assert.throws(() => new Tasks("localhost"), /needs a Client/);
@@ -74,7 +83,7 @@ describe("declarations", () => {
   test("tsc infers arguments and results, and catches wrong ones", async () => {
     mkdirSync("typed", { recursive: true });
     symlinkSync(`${process.env.SCHEMAS}/node_modules`, "typed/node_modules");
-    writeFileSync("typed/app.ts", `import { Client, type DeadJob, Tasks } from "pilgrimage-client";
+    writeFileSync("typed/app.ts", `import { Client, type DeadJob, type RunningJob, type Spawn, type Task, Tasks } from "pilgrimage-client";
       import { type } from "arktype";
       import * as v from "valibot";
       import { z } from "zod";
@@ -115,6 +124,29 @@ describe("declarations", () => {
       app.task("nightly", { cron: "@daily" }, (order: Order) => order.id);
       // @ts-expect-error: the handler would get text.
       app.task("remind", ({ at }: { at: Date }) => at.getTime()).submit({ at: new Date() });
+
+      const page = app.task("page", { priority: "low", expires: "1h" }, ({ n }: { n: number }) => ({ at: new Date(n) }));
+      page.options({ unique: ({ n }) => n.toFixed(), maxDelay: "1m", priority: "high" }).submitMany([{ n: 1 }]);
+      export const anyTask: Task<{ n: number }> = page;
+      // @ts-expect-error
+      page.options({ priority: "urgent" });
+      // @ts-expect-error
+      page.call({ n: "1" });
+      const merge = app.task("merge", async (_, job) => {
+        for await (const { result, input } of job.children(page)) return result ? result.at.length + input.n : 0;
+        return 0;
+      });
+      export const split = app.task("split", async (count: number, job) => (count === 0 ? "empty" : job.spawn([page.call({ n: 1 }), sweep.call()], { then: merge.call() })));
+      export const merged: Same<ResultOf<typeof split>, number | "empty"> = true;
+      export const rounds: Task<number, string> = app.task("rounds", (left: number, job): Promise<Spawn<string>> | string => (left ? job.spawn([], { then: rounds.call(left - 1) }) : "end"));
+      // @ts-expect-error: a child must name its task.
+      app.task("plain", (_, job) => job.spawn([{ n: 1 }], { then: merge.call() }));
+      const jobs = app.client.jobs("plain");
+      jobs.work((job) => job.spawn([1, jobs.call(2, { expires: "1m" })], { then: "sum" }));
+      jobs.work((job: RunningJob<string>) => job.value);
+      jobs.submitMany([1], { unique: (n) => n.toFixed() });
+      // @ts-expect-error: one name would merge them all.
+      jobs.submitMany([1], { unique: "all" });
 
       const input = z.object({ id: z.string(), at: z.coerce.date<Date>() });
       export const zod = app.task("zod", { input, onDead: (dead) => dead.arguments.at.trim() }, ({ at }, job) => at.getTime() + job.attempt);
@@ -195,10 +227,25 @@ describe("app.testing()", () => {
     assert.equal((await handle.get()).state, "done");
   });
 
+  test("time passes only in advance, and maxDelay bounds when a job is due", async () => {
+    const app = offlineApp();
+    const task = app.task("notify", { expires: "1m" }, () => {}).options({ unique: "doc", delay: "10m", maxDelay: "12m" });
+    const jobs = app.testing();
+    const handle = await task.submit();
+    jobs.advance("9m");
+    await task.submit();
+    jobs.advance("3m59s");
+    assert.deepEqual(jobs.list().map(({ state }) => state), ["replaced", "delayed"]);
+    jobs.advance("1s");
+    assert.equal((await handle.get()).state, "expired");
+  });
+
   test("drain fails for jobs that never end, and for a hook that throws", async () => {
     const app = offlineApp();
     const forks = app.task("forks", () => forks.submitMany([{}, {}]));
+    const loops = app.task("loops", (_, job) => job.spawn([], { then: loops.call() }));
     const expected = [
+      [loops, /over 100 times, and the task loops still waits/],
       [app.task("snoozes", () => Promise.reject(new Snooze("1h"))), /over 100 times, and the task snoozes still waits/],
       [forks, /over 100 times, and the task forks still waits/],
       [app.task("dies", { backoff: "1h", onDead: () => Promise.reject(new Error("bad hook")) }, () => Promise.reject(new Error("no"))), /bad hook/],

@@ -3,12 +3,13 @@
 import { statSync } from "node:fs";
 import { resolve } from "node:path";
 import { pathToFileURL } from "node:url";
+import type { Client } from "../client.js";
 import type { COMMAND, CommandPart, SharedWorkOptions } from "../work_together.js";
 import { UsageError } from "./options.js";
 
 /** It is recognised by its shape, because it may come from the other copy of this package. */
 export interface App {
-  client: { close(): Promise<void> };
+  client: Pick<Client, "close" | "jobs">;
   task: unknown;
   work(options: SharedWorkOptions & { queues: string[] | undefined; [COMMAND]: CommandPart }): Promise<void>;
 }

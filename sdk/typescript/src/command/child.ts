@@ -3,7 +3,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { Worker as Thread } from "node:worker_threads";
 import { lockLost } from "../errors.js";
-import { Execution } from "../job_attempt.js";
+import { Execution, type JobSite } from "../job_attempt.js";
 import { Handling, type JobHook, resultError } from "../job_handling.js";
 import { lateProgress } from "../job_output.js";
 import { shortened, Snooze } from "../outcomes.js";
@@ -76,6 +76,7 @@ function serve(workers: QueueWork[], around: JobHook | undefined, report: (error
     afterInterruption: () => new Snooze(),
     withoutValue: (execution, cause) => resultError(report, execution, cause),
   });
+  const site: JobSite = { queue: terms.queue, runsTasks: true, children: (parent, signal) => app.client.jobs(terms.queue).children(parent, { signal }) };
   const run = async (execution: ChildExecution) => {
     const began = performance.now();
     current = execution;
@@ -87,7 +88,7 @@ function serve(workers: QueueWork[], around: JobHook | undefined, report: (error
   };
   return new Promise((resolve) => {
     process.on("message", (order: ToChild) => {
-      if (order.pilgrimage === "run") void run(new ChildExecution(order.message, order.failures, () => order.isLastAttempt, new AbortController()));
+      if (order.pilgrimage === "run") void run(new ChildExecution(order.message, order.failures, () => order.isLastAttempt, new AbortController(), site));
       else if (order.pilgrimage === "stop") current?.interrupt(errorOf(order), order.reason);
       else if (order.pilgrimage === "end") resolve();
       else {

@@ -2,6 +2,7 @@
 
 import type { Verdict } from "../acknowledgements.js";
 import type { Attempt } from "../job_attempt.js";
+import { isSpawn } from "../job_spawn.js";
 import { Reject, Retry, shortened, Snooze } from "../outcomes.js";
 
 export function log(text: string): void {
@@ -16,7 +17,7 @@ function summary({ job, held }: Attempt, result: string | Verdict): string {
   if (result instanceof Snooze) return `is snoozed for ${result.delay} ms`;
   if (result instanceof Reject) return `is dead: ${quoted(result.message)}`;
   if (result instanceof Retry) return `${job.isLastAttempt ? "is dead" : "will be retried"}: ${quoted(result.reason)}`;
-  return "is done";
+  return isSpawn(result) ? "has spawned" : "is done";
 }
 
 export function logEnding(attempt: Attempt, result: string | Verdict, verbose: boolean): void {
