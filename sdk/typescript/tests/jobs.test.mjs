@@ -275,7 +275,7 @@ describe("jobs", { concurrency: 8 }, () => {
     for (const bad of ["..", `${id}/cancel`, undefined]) await assert.rejects(jobs.get(bad), /is not a job's id/);
     await assert.rejects(jobs.get("input:0:7:1", { wait: "1h" }), NotFoundError);
     await assert.rejects(collect(jobs.events("input:0:7:1")), NotFoundError);
-    await assert.rejects(jobs.submit(1, { priority: 1 }), /unknown option priority/);
+    await assert.rejects(jobs.submit(1, { weight: 1 }), /unknown option weight/);
     await assert.rejects(jobs.work(forever, { timeout: 0 }), /timeout must be greater than 0/);
     await assert.rejects(jobs.work(forever, { grace: "soon" }), /grace must be/);
     assert.throws(() => new Snooze("8d"), RangeError);
