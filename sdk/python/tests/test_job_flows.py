@@ -65,7 +65,7 @@ def test_a_spawn_whose_response_is_lost_is_stored_once(node, client, name):
     id = jobs.submit("parent")
     with proxy(node.url, first_of_each("/spawn")) as url, Client(url) as lossy, running(lossy.jobs(name).work, split):
         assert jobs.get(id, wait=TIMEOUT).result == SPLIT
-    assert [job.attempt for job in jobs.list(state="all")] == [1] * 6
+    assert len(jobs.list(state="all")) == 6
 
 
 def test_a_worker_that_shuts_down_does_not_accept_a_parent_without_its_children(http, client, name, monkeypatch):

@@ -23,7 +23,7 @@ from ._errors import (
 from ._group import AsyncGroup, Transaction
 from ._job_children import ChildOutcome, Children
 from ._job_events import JobEvent, JobStateEvent
-from ._job_info import ChildCounts, Job, JobFilter, JobPage
+from ._job_info import Job, JobFilter, JobPage
 from ._job_options import Priority
 from ._job_spawns import Call, Spawn
 from ._jobs import AsyncJobs
@@ -58,6 +58,7 @@ from ._wire import (
     ConsumerTrace,
     DeliveryAttempt,
     IssuedToken,
+    JobChildren,
     QueuePatch,
     QueueSettings,
     Schedule,
@@ -93,7 +94,6 @@ __all__ = [
     "AsyncTopics",
     "AuthError",
     "Call",
-    "ChildCounts",
     "ChildOutcome",
     "Children",
     "Client",
@@ -109,6 +109,7 @@ __all__ = [
     "InvalidError",
     "IssuedToken",
     "Job",
+    "JobChildren",
     "JobEvent",
     "JobFilter",
     "JobPage",

@@ -3,7 +3,7 @@
 import re
 from base64 import b64decode
 from dataclasses import dataclass, fields
-from typing import Any, Literal, NamedTuple, TypedDict
+from typing import Any, Literal, NamedTuple
 
 from . import _wire
 from ._errors import InvalidError
@@ -13,13 +13,6 @@ _ID = re.compile(r"[\w.-]+:\d+:\d+:-?\d+", re.ASCII)
 _UNFINISHED = {"not_reached", "delayed", "in_flight", "retrying"}
 
 JobFilter = Literal["all", "waiting", "delayed", "running", "retrying", "done", "dead", "cancelled", "expired", "not_reached", "in_flight"]
-
-
-class ChildCounts(TypedDict):
-    """How many children a job has spawned, and how many of them have ended."""
-
-    total: int
-    ended: int
 
 
 class _Details(NamedTuple):
@@ -37,7 +30,7 @@ class _Details(NamedTuple):
     expires_at: int | None = None
     successor: str | None = None
     parent: str | None = None
-    children: ChildCounts | None = None
+    children: _wire.JobChildren | None = None
 
 
 class _WithDetails:
@@ -120,7 +113,7 @@ class _WithDetails:
         return self._details.parent
 
     @property
-    def children(self) -> ChildCounts | None:
+    def children(self) -> _wire.JobChildren | None:
         """For a parent and its `then`, the `total` of the children, and how many have `ended`."""
         return self._details.children
 

@@ -67,7 +67,7 @@ class AsyncTaskHandle(Generic[R]):
         return self._result_of(await self.get(wait))
 
     def _result_of(self, job: Job) -> Any:
-        is_parent = job.successor is not None and job.children is not None
+        is_parent = job.successor is not None and job.parent is not None
         if job.task not in (None, self._task.name) and not is_parent:
             raise ValueError(f"job {self.id} belongs to task {job.task!r}, not to {self._task.name!r}")
         if (why := _why_no_result(job)) is None:

@@ -150,7 +150,7 @@ class MemoryStore:
     async def child_page(self, id: str, page_token: str | None) -> _wire.JobList:
         # A coroutine reads in another thread, which has no step to take.
         if id not in self.entries or (then := self.entries[id].covering().spawned()) is None:
-            raise NotFoundError(f"job {id} has not spawned in this test", "job_not_found", status=404, outcome="refused")
+            raise NotFoundError(f"job {id} has not spawned in this test", "record_not_found", status=404, outcome="refused")
         return {"jobs": [deepcopy(_view(child, child, True)) for child in then.children or ()]}
 
     async def cancel(self, id: str) -> Job:
