@@ -164,6 +164,11 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
             on(Read, On::Worker),
             routes!(jobs::workers::store_job_result),
         )
+        .on(on(Read, On::Worker), routes!(jobs::children::spawn_jobs))
+        .on_list(
+            on(Describe, On::Group),
+            routes!(jobs::children::list_children),
+        )
         .on(on(Describe, On::Group), routes!(messages::list_delayed))
         .on(on(Alter, On::Group), routes!(messages::cancel_message))
         .on(on(Alter, On::Group), routes!(messages::redrive_letters))

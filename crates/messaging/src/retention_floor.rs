@@ -9,6 +9,7 @@ use futures_util::{StreamExt, stream};
 use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::dead_letters::{DeadLetters, LetterCursor};
+use crate::jobs::results_topic;
 use crate::queues::Queues;
 use pilgrimage_core::types::{GroupName, LeaderEpoch, Offset, Partition, TopicId, TopicName};
 use pilgrimage_node::node::rpc::PartitionKey;
@@ -130,6 +131,13 @@ impl RetentionFloor {
             ] {
                 for at in positions {
                     firsts.add((at.topic, at.partition), at.offset, &holder);
+                }
+            }
+            if let Some((since, results)) = unfinished.results_since.zip(results_topic(&queue).ok())
+            {
+                for (_, log) in logs.iter().filter(|it| it.0.entry.name == results) {
+                    let first = self.queues.first_result_since(log.name(), since).await;
+                    survey.retention.add(key_of(log), first, &holder);
                 }
             }
             if let Some(topic) = unfinished.letters {

@@ -395,14 +395,17 @@ export type ApiKeyRotation = {
 
 export type Job = {
   attempt?: number | null;
+  children?: JobChildren;
   due?: number | null;
   ended_at?: number | null;
+  expires_at?: number | null;
   id: string;
   input?: unknown;
   input_base64?: string | null;
   key?: string | null;
   key_base64?: string | null;
   last_error?: string | null;
+  parent?: string | null;
   progress?: unknown;
   result?: unknown;
   result_error?: string | null;
@@ -412,7 +415,9 @@ export type Job = {
   started_at?: number | null;
   state: MessageState;
   submitted_at?: number | null;
+  successor?: string | null;
   task?: string | null;
+  unique?: string | null;
 };
 
 export type JobList = {
@@ -765,6 +770,11 @@ export type ApiKey = {
   sources?: Array<string>;
   subscriptions?: Array<string>;
   user: string;
+};
+
+export type JobChildren = {
+  ended: number;
+  total: number;
 };
 
 export type MessageState = "not_reached"

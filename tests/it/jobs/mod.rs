@@ -5,3 +5,4 @@ mod history;
 mod lists;
 mod requests;
 mod tasks;
+mod terms;

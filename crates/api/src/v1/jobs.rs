@@ -1,5 +1,6 @@
 //! Jobs: the messages of a queue, with an id, progress and a result.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -129,6 +130,9 @@ pub struct Job {
     /// The name of its task, from the header `task` of its record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,
+    /// Its unique name, from the header `job-unique`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unique: Option<String>,
     /// Its key as text, if that is valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
@@ -176,6 +180,21 @@ pub struct Job {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub retried_as: Option<JobId>,
+    /// The job that has replaced it, or that follows its children. Except in a list, all fields but `id` are then that job's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub successor: Option<JobId>,
+    /// The job that has spawned it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub parent: Option<JobId>,
+    /// The children that it follows. Lists leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub children: Option<JobChildren>,
+    /// When it expires unless its first attempt has begun, from the header `job-expires`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<i64>,
     /// The timestamp of its record, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub submitted_at: Option<i64>,
@@ -196,6 +215,40 @@ pub struct Job {
     /// That value as base64, if it is binary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub input_base64: Option<String>,
+}
+
+/// How far the children of a job are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct JobChildren {
+    /// Their number.
+    pub total: u32,
+    /// How many of them have ended in any way.
+    pub ended: u32,
+}
+
+/// The children with which a worker finishes a job.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct JobSpawn {
+    /// The token of its delivery.
+    pub token: String,
+    /// Up to 100,000 jobs.
+    pub children: Vec<SpawnedJob>,
+    /// The job that runs once they have all ended.
+    pub then: SpawnedJob,
+}
+
+/// A job of a [`JobSpawn`].
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SpawnedJob {
+    /// Any JSON value.
+    #[schema(value_type = Value)]
+    pub value: Box<RawValue>,
+    /// The headers of its record, such as `task`. It cannot have `job-unique`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(required = false)]
+    pub headers: BTreeMap<String, String>,
 }
 
 /// Which jobs a list has.
@@ -222,6 +275,8 @@ pub enum JobFilter {
     /// Those that were cancelled.
     #[serde(alias = "canceled")]
     Cancelled,
+    /// Those that have not begun in time.
+    Expired,
 }
 
 impl fmt::Display for JobFilter {
@@ -236,7 +291,7 @@ impl FromStr for JobFilter {
     /// Case and surrounding white space are ignored.
     fn from_str(text: &str) -> Result<Self, String> {
         serde_json::from_value(text.trim().to_lowercase().into()).map_err(|_| {
-            "a state is all, waiting, delayed, running, retrying, done, dead or cancelled".into()
+            "a state is all, waiting, delayed, running, retrying, done, dead, cancelled or expired".into()
         })
     }
 }
@@ -244,7 +299,7 @@ impl FromStr for JobFilter {
 /// Jobs of a queue. A page may be short or empty although there are more.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct JobList {
-    /// The newest first. A list without a filter is ordered by topic, partition and offset.
+    /// The newest first. Children, and a list without a filter, are ordered by topic, partition and offset.
     pub jobs: Vec<Job>,
     /// Send this as `page_token` to get the next page; absent on the last.
     #[serde(default, skip_serializing_if = "Option::is_none")]

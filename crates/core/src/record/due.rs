@@ -1,5 +1,6 @@
 //! When a message of a queue is to be delivered, as its headers say it.
 
+use super::terms::TermCheck;
 use super::{InvalidRecord, Record};
 use crate::types::{
     EPOCH_SECONDS, Timestamp, TimestampType, TopicSettings, is_other_notation, parse_span,
@@ -71,7 +72,12 @@ pub(super) fn check_due<'a>(
     appended: Timestamp,
     retention_ms: Option<u64>,
 ) -> Result<(), InvalidRecord> {
-    for (name, value) in headers.filter(|(name, _)| says_when(name)) {
+    let mut terms = TermCheck::default();
+    for (name, value) in headers {
+        terms.add(name, value)?;
+        if !says_when(name) {
+            continue;
+        }
         let header = || name.to_owned();
         let Some(due) = due(name, value, sent).filter(|_| is_clear(name, value, sent)) else {
             return Err(InvalidRecord::Due { header: header() });
@@ -81,7 +87,7 @@ pub(super) fn check_due<'a>(
             return Err(too_late(name, due.0.saturating_sub(sent.0)));
         }
     }
-    Ok(())
+    terms.finish()
 }
 
 /// The refusal of a delay beyond the retention. A delay of decades is a time since the epoch, for which

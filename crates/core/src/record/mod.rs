@@ -23,6 +23,7 @@ pub mod seal;
 mod seamless;
 mod sparse;
 mod task;
+mod terms;
 #[cfg(test)]
 mod tests;
 mod trace;
@@ -54,6 +55,7 @@ pub use rewrite::Span;
 pub use seamless::{cut_at, seamless};
 pub use sparse::SparseBuilder;
 pub use task::{InvalidTaskName, TASK, task_name, task_of};
+pub use terms::{JOB_CHILDREN, JOB_EXPIRES, JOB_MAX_DELAY, JOB_PARENT, JOB_UNIQUE, Terms};
 pub use trace::{TRACEPARENT, TRACESTATE, TraceContext};
 pub use transaction_tag::{Decision, TransactionKey, TransactionTag};
 
@@ -173,7 +175,7 @@ impl Record {
         }
     }
 
-    /// Refuses a record that has an invalid delivery time, or one beyond its topic's retention.
+    /// Refuses a record that has invalid [`Terms`] or an invalid delivery time, or one beyond its topic's retention.
     pub fn check_due(&self, settings: &TopicSettings, now: Timestamp) -> Result<(), InvalidRecord> {
         let headers = self.headers.iter();
         let headers = headers.map(|(name, value)| (name.as_str(), value.as_ref()));
@@ -284,6 +286,14 @@ pub const MAX_TIMESTAMP: i64 = 253_402_300_799_999;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidRecord {
+    /// A header with the terms of a job that no queue would honour.
+    #[error("the header {header} {rule}")]
+    Term {
+        /// Its name.
+        header: String,
+        /// The rule that it breaks.
+        rule: &'static str,
+    },
     /// Larger than its topic allows.
     #[error(
         "the record has {size} bytes (key, value and headers), the topic's max_record_bytes is {max}"

@@ -43,6 +43,7 @@ capabilities! {
     9 ExactSizeLimits   "`retention_bytes` also applies within the newest segment, except in one that was begun before this level."
 
     10 ImplicitQueues   "The provisional queue that a submission creates, the settings of a deleted queue, and the request for both."
+    10 JobTerms         "Unique jobs, expiry and children: the salt of names, the scans for terms, and the records that lead to a job's successor."
     10 KeptAppendTimes  "Compacted batches that say that all their records have the append time of their header."
     10 LetterSources    "The topics whose dead letters or results a topic holds, and the request that finds those of earlier ones."
     10 OrderedGrowth    "The request for the queues with `key_ordered` that keep a topic from growing."

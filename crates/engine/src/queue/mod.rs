@@ -12,7 +12,8 @@
 //! ([`resume`](Queue::resume)), so that none is shorter than was promised.
 //!
 //! Start with `state/` and `delivery/`. `parked/` has the messages that wait in compact form, `keys/`, `fair/` and
-//! `filters/` the optional modes, `jobs/` what only jobs need, `endings/` the ways out, `reports/` the descriptions, and
+//! `filters/` the optional modes, `jobs/` what only jobs need, `terms/` unique jobs, expiry and children,
+//! `endings/` the ways out, `reports/` the descriptions, and
 //! `bytes/` the stored forms.
 
 mod bounds;
@@ -30,6 +31,7 @@ mod parked;
 mod reports;
 mod settings;
 mod state;
+mod terms;
 #[cfg(test)]
 mod tests;
 mod token;
@@ -61,6 +63,7 @@ pub use reports::status::Status;
 pub use settings::Settings;
 pub use state::change::{Cause, Change, Parking, Step};
 pub use state::queue::Queue;
+pub use terms::{Children, Replacement};
 pub use token::{InvalidToken, Slot, Token};
 
 use pilgrimage_core::types::{InvalidSettings, Offset, Partition, TopicId};

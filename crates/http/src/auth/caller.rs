@@ -80,6 +80,11 @@ impl Caller {
         self.user.as_deref()
     }
 
+    /// The same, for what outlives the request's handler.
+    pub(crate) fn shared_user(&self) -> Option<Arc<Authenticated>> {
+        self.user.clone()
+    }
+
     /// The caller's connection.
     pub(crate) fn ends(&self) -> Ends {
         self.peer.ends

@@ -36,7 +36,7 @@ pub(crate) struct JobParams {
     #[param(required = false)]
     input: bool,
     /// A browser token from `POST /v1/tokens`, for the topic `QUEUE.results` and the job's id as its key. With it, the
-    /// job has no `key`, `last_error` or `result_error`.
+    /// job has no `key`, `unique`, `last_error` or `result_error`.
     #[param(value_type = Option<String>)]
     #[expect(dead_code, reason = "the gate has read it")]
     access_token: Option<Secret>,
@@ -57,10 +57,11 @@ pub(super) fn sees_errors(caller: &Caller, dead_letter: Option<&TopicName>) -> b
     })
 }
 
-/// The job as the caller may see it. Its key often names a customer, which is not for a page.
+/// The job as the caller may see it. Its key and its unique name often tell a customer, which is not for a page.
 pub(super) fn shown(mut job: Job, is_page: bool) -> Job {
     if is_page {
         (job.key, job.key_base64, job.result_error) = (None, None, None);
+        job.unique = None;
     }
     job
 }
@@ -70,7 +71,11 @@ fn is_page(caller: &Caller) -> bool {
 }
 
 /// Requires `read` on the job's topic and on the results. The gate has checked the queue, or else a token's topic.
-async fn require_job(caller: &Caller, queue: &GroupName, id: &JobId) -> Result<(), ApiError> {
+pub(super) async fn require_job(
+    caller: &Caller,
+    queue: &GroupName,
+    id: &JobId,
+) -> Result<(), ApiError> {
     let Some(issuer) = caller.user().filter(|_| is_page(caller)) else {
         return caller
             .require_jobs(vec![id.topic.clone()], results_topic(queue)?)
@@ -111,6 +116,8 @@ async fn describe(
 }
 
 /// Returns a job with its progress and its result, or waits for it to end.
+///
+/// A job that a newer one of its unique name has replaced, or that has spawned children, is followed to its `successor`.
 ///
 /// It needs `read` on the job's topic and on `QUEUE.results`, and for `last_error` and `stack` also on the dead-letter topic.
 ///
@@ -160,7 +167,9 @@ pub(crate) async fn get_job(
             "an event stream has no input; read that with a request of its own",
         ));
     }
-    let following = app.jobs.follow(&queue, id, streams || !wait.is_zero());
+    let following = app
+        .jobs
+        .follow(&queue, id, streams || !wait.is_zero(), caller.shared_user());
     let mut job = budget.take(0).await?.run(following).await?;
     // Pages have places of their own.
     if job.may_wait()
@@ -189,14 +198,14 @@ pub(crate) async fn get_job(
         ));
     }
     if !wait.is_zero() {
-        job.wait(until, &app.shared.stop).await;
+        job.wait(until, &app.shared.stop).await?;
     }
     describe(&budget, &caller, &job, params.input).await
 }
 
 /// Cancels a job in any state, and returns it. One that has ended stays as it is.
 ///
-/// The worker of a running job learns of it when it renews its lock. It needs the rights of reading the job.
+/// That also cancels its children and the job that follows them. The worker of a running job learns of it when it renews its lock. It needs the rights of reading the job.
 #[utoipa::path(post, path = "/v1/queues/{group}/jobs/{id}/cancel", tag = "Jobs",
     params(("group" = String, Path, description = "Name of the queue"), JobPath),
     responses(
@@ -215,7 +224,7 @@ pub(crate) async fn cancel_job(
     let mut job = budget
         .take(0)
         .await?
-        .run(app.jobs.follow(&queue, id, false))
+        .run(app.jobs.follow(&queue, id, false, caller.shared_user()))
         .await?;
     // Only a queue can remember the cancellation, so it is created as its first worker would create it.
     if job.awaits_queue() {
@@ -253,16 +262,17 @@ pub(crate) async fn retry_job(
     budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
     require_job(&caller, &queue, &id).await?;
-    caller
-        .require(Operation::Write, Resource::Topic(id.topic.clone()))
-        .await?;
-    let permit = Authenticated::redrive_permit(caller.user(), |topic| *topic == id.topic);
-    let retrying = async {
-        let mut old = app.jobs.follow(&queue, id.clone(), false).await?;
-        app.jobs
-            .follow(&queue, old.retry(&permit).await?, false)
-            .await
-    };
-    let new = budget.take(0).await?.run(retrying).await?;
+    let mut room = budget.take(0).await?;
+    let follow = |id| app.jobs.follow(&queue, id, false, caller.shared_user());
+    let writes = |id: &JobId| caller.require(Operation::Write, Resource::Topic(id.topic.clone()));
+    writes(&id).await?;
+    let mut old = room.run(follow(id)).await?;
+    // Its successor may be in another topic.
+    writes(old.id()).await?;
+    let topic = old.id().topic.clone();
+    let permit = Authenticated::redrive_permit(caller.user(), |it| *it == topic);
+    let retrying = async { follow(old.retry(&permit).await?).await };
+    let new = room.run(retrying).await?;
+    drop(room);
     describe(&budget, &caller, &new, false).await
 }

@@ -28,8 +28,8 @@ pub(crate) struct JobListParams {
     limit: Option<usize>,
     /// The `next_page_token` of the previous page.
     page_token: Option<String>,
-    /// One or more of `all`, `waiting`, `delayed`, `running`, `retrying`, `done`, `dead` and `cancelled`, separated by
-    /// commas. A retrying job also counts as delayed until it is due, and then as waiting.
+    /// One or more of `all`, `waiting`, `delayed`, `running`, `retrying`, `done`, `dead`, `cancelled` and `expired`,
+    /// separated by commas. A retrying job also counts as delayed until it is due, and then as waiting.
     state: Option<String>,
     /// Only the jobs with this key. Any bytes, percent-encoded.
     key: Option<String>,

@@ -1,6 +1,7 @@
 //! The routes of jobs: for their callers, their workers and the pages that follow them.
 
 pub(super) mod callers;
+pub(super) mod children;
 mod endings;
 mod events;
 pub(super) mod list;

@@ -35,7 +35,8 @@ use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::jobs::{JobEndings, JobLabels, results_topic};
 use pilgrimage_broker::{Once, Produce};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::{GroupName, TopicName, limits};
+use pilgrimage_core::record::{JOB_EXPIRES, JOB_UNIQUE, partition_for_key};
+use pilgrimage_core::types::{GroupName, Partition, TopicName, limits};
 use pilgrimage_render::json_out::put;
 
 /// The new jobs of one request, and also its earlier ones.
@@ -82,6 +83,8 @@ fn parse_ids(list: &RawValue) -> Result<Vec<JobId>, ApiError> {
 ///
 /// Submitting needs `write` on the topic, and works as `POST /v1/topics/{topic}/records`. It creates a missing queue,
 /// which takes the settings of its first worker or `PUT`. For a topic of another name, that needs `read` or `create` on the queue.
+///
+/// The headers `job-unique`, `job-max-delay` and `job-expires` of a job need cluster level 10.
 ///
 /// Following a job needs the
 /// rights of reading it. If those are missing or too many callers wait, new jobs are still stored, and get a `problem`.
@@ -212,13 +215,37 @@ async fn listen(
     topics.sort_unstable();
     caller.require_jobs(topics, results_topic(queue)?).await?;
     leave_room_for_workers(&app.budgets, parts.version)?;
-    Ok(app.jobs.endings(queue, count)?)
+    Ok(app.jobs.endings(queue, count, caller.shared_user())?)
+}
+
+/// Tells the queue if jobs are unique or expire, and returns whether any does.
+async fn prepare_terms(
+    app: &AdmittedApp,
+    (queue, topic): (&GroupName, &TopicName),
+    records: &mut [Addressed],
+) -> Result<bool, ApiError> {
+    let has = |header| records.iter().any(|it| it.1.header_text(header).is_some());
+    let has_names = has(JOB_UNIQUE);
+    if !has_names && !has(JOB_EXPIRES) {
+        return Ok(false);
+    }
+    app.jobs.admit_terms(queue, topic, has_names).await?;
+    // Only a partition has an order, so the jobs of a name share one unless a key or the caller chooses it.
+    if let Ok(count @ 2..) = app.reader.partition_count(topic) {
+        for (partition, record) in records.iter_mut().filter(|it| it.1.key.is_none()) {
+            let name = record.header_text(JOB_UNIQUE);
+            *partition =
+                partition.or(name.map(|it| Partition(partition_for_key(it.as_bytes(), count))));
+        }
+    }
+    Ok(true)
 }
 
 /// The jobs of a request that its caller may submit.
 struct NewJobs {
     topic: TopicName,
     records: Vec<Addressed>,
+    has_terms: bool,
     once: Once,
     share: Share,
 }
@@ -266,7 +293,9 @@ impl NewJobs {
         app.jobs.admit(queue, &topic, caller.user()).await?;
         place_list_by_key(app, &topic, &mut records, &list).await?;
         records.iter_mut().for_each(|it| common.add_to(&mut it.1));
+        let has_terms = prepare_terms(app, (queue, &topic), &mut records).await?;
         Ok(Some(Self {
+            has_terms,
             topic,
             records,
             once,
@@ -294,7 +323,7 @@ impl NewJobs {
             .map(|it| JobId::new(topic.clone(), it.partition.0, it.offset.0, it.timestamp.0));
         Ok(Stored {
             jobs: ids.zip(labels).collect(),
-            are_known: !produced.replayed && !encode,
+            are_known: !produced.replayed && !encode && !self.has_terms,
             is_replayed: produced.replayed,
             share: self.share,
         })

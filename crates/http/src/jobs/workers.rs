@@ -3,6 +3,7 @@
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use super::{JobPath, level_header};
@@ -25,10 +26,10 @@ const MAX_VALUES: usize = 10_000;
 const RECORD_BYTES: usize = 512;
 
 /// The body of a worker's request.
-struct Submitted<T> {
-    body: T,
+pub(super) struct Submitted<T> {
+    pub(super) body: T,
     headers: HeaderMap,
-    bytes: usize,
+    pub(super) bytes: usize,
     /// Holds the memory of the body's copies.
     growth: Growth,
 }
@@ -36,9 +37,24 @@ struct Submitted<T> {
 async fn read<T: DeserializeOwned>(
     app: &AdmittedApp,
     caller: &Caller,
-    (queue, id): (&GroupName, &JobId),
+    job: (&GroupName, &JobId),
     request: Request,
 ) -> Result<Submitted<T>, ApiError> {
+    let json = read_body(app, caller, job, request).await?;
+    Ok(Submitted {
+        body: parse(&json.body)?,
+        headers: json.headers,
+        bytes: json.bytes,
+        growth: json.growth,
+    })
+}
+
+pub(super) async fn read_body(
+    app: &AdmittedApp,
+    caller: &Caller,
+    (queue, id): (&GroupName, &JobId),
+    request: Request,
+) -> Result<Submitted<Bytes>, ApiError> {
     // The token shows that the caller has acquired the job, so the queue's other topics do not matter.
     caller.require_reads(vec![id.topic.clone()]).await?;
     caller
@@ -54,7 +70,7 @@ async fn read<T: DeserializeOwned>(
     // A value is copied out of the body and into a batch, and a result into the coordinator's state and log.
     growth.reserve_copies(4 * bytes.len())?;
     Ok(Submitted {
-        body: parse(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes))?,
+        body: bytes.slice_ref(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes)),
         headers: parts.headers,
         bytes: bytes.len(),
         growth,

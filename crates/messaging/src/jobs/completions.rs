@@ -14,14 +14,13 @@ use super::workers::shorten_reason;
 use super::{JobError, JobLabels, Jobs};
 use crate::GroupError;
 use crate::queues::results::records::{Delivery, ShownKey, error_of, result_key, results_topic};
-use crate::queues::results::{Destination, NewResult, ResultOutcome, StoreResults};
+use crate::queues::results::successors::Successor;
+use crate::queues::results::{NewResult, ResultOutcome, StoreResults};
 use crate::queues::{Acquire, Exchanged, JobTerms};
-use crate::write::batching::{Spread, codec_of};
 use crate::write::validate;
 use pilgrimage_api::v1::JobId;
-use pilgrimage_core::record::{Codec, partition_for_key};
+use pilgrimage_core::record::partition_for_key;
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Capability, Code, GroupName, Partition, TopicName};
 use pilgrimage_engine::queue::{Action, Token};
 use pilgrimage_node::node::{Claim, Topic};
@@ -30,8 +29,6 @@ use pilgrimage_node::node::{Claim, Topic};
 pub(super) const COPY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a result waits for a leader of its partition, while the rest of its request waits too.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(250);
-/// The size of a coordinator's outbox without a memory limit.
-const OUTBOX_BYTES: usize = 8 * 1024 * 1024;
 
 /// A job that its worker has finished with a result.
 #[derive(Debug)]
@@ -222,7 +219,8 @@ impl Jobs {
         let mut request = None;
         if let Some(topic) = topic {
             self.refuse_unavailable(&topic, &mut results, outage).await;
-            let to = self.destination(queue, &topic).await.map_err(shared)?;
+            let to =
+                (self.queues.message_reader.destination(queue, &topic).await).map_err(shared)?;
             let results: Arc<[NewResult]> = results.iter().flatten().cloned().collect();
             let sources = results.iter().map(|it| it.id.topic.clone()).collect();
             let noting = self.dead_letters.note_job_sources(sources, &topic);
@@ -314,23 +312,6 @@ impl Jobs {
         }
     }
 
-    async fn destination(
-        &self,
-        queue: &GroupName,
-        topic: &Topic,
-    ) -> Result<Destination, GroupError> {
-        // The 16 coordinators together take at most a sixteenth of a memory limit.
-        let limited = self.node.memory().limit().map(|it| it as usize / 256);
-        let outbox_bytes = limited.unwrap_or(OUTBOX_BYTES).min(OUTBOX_BYTES);
-        Ok(Destination {
-            topic: topic.entry.id,
-            compresses: codec_of(topic) == Codec::Zstd,
-            fingerprint: Spread::of(topic).mark([0; 16]),
-            coordinator: self.coordinators.coordinator_of(queue).await?.1,
-            outbox_bytes: threshold("outbox_bytes", 1, outbox_bytes),
-        })
-    }
-
     /// Adds what the coordinator has said of the results that it got.
     async fn conclude(&self, checked: Checked, outcomes: Vec<ResultOutcome>) -> Vec<Completed> {
         let Checked {
@@ -420,7 +401,8 @@ impl Jobs {
         let mut memory = self.reader.budget.reserve(0).await;
         let stored = memory.run(self.last_record(topic, &keys[0])).await?;
         Ok(stored.map(|it| it.record).is_some_and(|it| {
-            Delivery::that_wrote(&it) == Some(Delivery::of(result.token))
+            Successor::of(&it).is_none()
+                && Delivery::that_wrote(&it) == Some(Delivery::of(result.token))
                 && it.value.as_deref() == Some(result.value.as_bytes())
                 && error_of(&it) == result.error
         }))

@@ -115,6 +115,7 @@ impl Copier {
         let Some(jobs) = self.jobs.upgrade() else {
             return Ok(());
         };
+        let mut spawns = Vec::new();
         for run in portion.appends() {
             // A deleted topic takes its results with it.
             if let Some(topic) = decided_topic(&jobs.node, run[0].topic).await? {
@@ -125,10 +126,21 @@ impl Copier {
                 let appending = jobs
                     .writer
                     .append(&topic, run[0].partition, request, Acks::All);
-                appending.await.map_err(ProduceError::from)?;
+                let appended = appending.await.map_err(ProduceError::from)?;
+                for (append, appended) in run.iter().zip(&appended) {
+                    if let Some((key, id, parent)) = portion.parent_of(append) {
+                        let spawned = jobs.spawned((&topic, append.partition), parent, appended);
+                        spawns.push((key, id, spawned.await?));
+                    }
+                }
             }
         }
-        let removing = self.coordinator.ask(portion.removal());
+        let removal = portion.removal();
+        let removing = self.coordinator.ask(move |context| {
+            spawns.retain(|(key, id, _)| outbox::contains(context, *key, *id));
+            removal(context);
+            spawns.into_iter().for_each(|it| it.2.conclude(context));
+        });
         (removing.await).map_err(|lost| GroupError::Denied(lost.into()))?;
         for (_, transaction) in portion.transactions {
             let complete = PartOf {

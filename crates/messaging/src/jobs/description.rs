@@ -44,6 +44,7 @@ impl FollowedJob {
         let mut job = state::describe(self.id.clone(), &self.origin, status, now);
         state::add_history(&mut job, status);
         job.result = self.result.clone();
+        job.successor = self.awaited_successor().map(|it| it.0);
         job
     }
 
@@ -65,14 +66,25 @@ impl FollowedJob {
         if with_input && let Some(stored) = self.record().await? {
             self.jobs.add_input(&mut job, stored.record).await?;
         }
-        Ok(job)
+        self.add_children(&mut job).await?;
+        Ok(self.as_asked(job))
+    }
+
+    /// A successor goes under the id that the caller has asked for.
+    pub(super) fn as_asked(&self, mut job: Job) -> Job {
+        if let Some(asked) = &self.asked {
+            job.successor = Some(std::mem::replace(&mut job.id, asked.clone()));
+        }
+        job
     }
 
     pub(super) async fn with_result(&self) -> Result<Job, JobError> {
         let mut job = self.summary();
         let is_orphan = self.status().is_none() && !self.awaits_queue();
         let may_be_done = matches!(job.state, MessageState::Done | MessageState::Unknown);
-        if job.result.is_none() && (is_orphan || may_be_done) {
+        let is_unique = job.unique.is_some() && job.successor.is_none();
+        let may_lead_on = is_unique && job.state == MessageState::Replaced;
+        if job.result.is_none() && (is_orphan || may_be_done || may_lead_on) {
             match self.stored_result().await? {
                 Some(result) => {
                     state::add_result(&mut job, &result);

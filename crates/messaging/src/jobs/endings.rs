@@ -1,14 +1,14 @@
 //! Follows many jobs of a queue for one request, and returns each once it has ended.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::locate::{Located, Origin};
 use super::watchers::{JOBS_PER_REQUEST, JobUpdate, Watcher};
 use super::{FollowedJob, JobError, JobLabels, Jobs};
-use crate::GroupError;
 use crate::budget::Share;
 use crate::queues::results::records::results_topic;
+use crate::{Authenticated, GroupError};
 use pilgrimage_api::v1::{Job, JobId};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName};
@@ -38,6 +38,9 @@ pub struct JobEndings {
     results: TopicName,
     /// Each job with its labels, until it is returned.
     awaited: Vec<Option<(JobId, JobLabels)>>,
+    /// For the jobs that have a successor in their place, the id that was asked for and the successor's position.
+    asked: BTreeMap<u32, (JobId, Position)>,
+    user: Option<Arc<Authenticated>>,
     left: usize,
     /// The indexes of the jobs whose records and states are not read yet.
     unread: VecDeque<u32>,
@@ -52,12 +55,15 @@ impl Jobs {
         self: &Arc<Self>,
         queue: &GroupName,
         count: usize,
+        user: Option<Arc<Authenticated>>,
     ) -> Result<JobEndings, JobError> {
         Ok(JobEndings {
             jobs: self.clone(),
             queue: queue.clone(),
             results: results_topic(queue).map_err(GroupError::from)?,
             awaited: Vec::with_capacity(count),
+            asked: BTreeMap::new(),
+            user,
             left: 0,
             unread: VecDeque::new(),
             tasks: VecDeque::new(),
@@ -144,10 +150,10 @@ impl JobEndings {
         }
         let mut job = self.followed(index, Some(at))?;
         job.on_update(update);
-        self.finish(index, Ok(job.summary()))
+        self.finish(index, Ok(job.as_asked(job.summary())))
     }
 
-    /// None if it was returned already.
+    /// None if it was returned already, or a successor has taken its place.
     fn followed(&self, index: u32, at: Option<Position>) -> Option<FollowedJob> {
         let (id, labels) = self.awaited.get(index as usize)?.clone()?;
         let names = (self.queue.clone(), self.results.clone());
@@ -155,11 +161,31 @@ impl JobEndings {
             labels,
             ..Origin::default()
         };
-        Some(FollowedJob::new(&self.jobs, names, id, at, origin))
+        let asked = self.asked.get(&index);
+        if asked.zip(at).is_some_and(|(asked, at)| asked.1 != at) {
+            return None;
+        }
+        let mut job = FollowedJob::new(&self.jobs, names, id, at, origin);
+        (job.asked, job.user) = (asked.map(|it| it.0.clone()), self.user.clone());
+        Some(job)
+    }
+
+    /// Awaits the successor that a job has become, if it has.
+    fn await_successor(&mut self, index: u32, job: FollowedJob) {
+        if let Some((asked, at)) = job.asked.zip(job.at)
+            && self
+                .asked
+                .insert(index, (asked, at))
+                .is_none_or(|it| it.1 != at)
+        {
+            self.awaited[index as usize] = Some((job.id, job.origin.labels));
+            self.watcher.add([(index, at)]);
+        }
     }
 
     fn finish(&mut self, index: u32, job: Result<Job, Arc<JobError>>) -> Option<Ending> {
         let (id, _) = self.awaited.get_mut(index as usize)?.take()?;
+        let id = self.asked.remove(&index).map_or(id, |it| it.0);
         self.left -= 1;
         Some(job.map_err(|error| (id, error)))
     }
@@ -180,9 +206,16 @@ impl JobEndings {
                 job
             }
         };
-        let described = match job.check_exists().await {
-            Ok(()) if !job.is_final() => return None,
-            Ok(()) => job.describe(sees_errors(job.dead_letter()), false).await,
+        let following = async {
+            job.check_exists().await?;
+            job.follow_successors(false).await
+        };
+        let described = match following.await {
+            Ok(_) if !job.is_final() => {
+                self.await_successor(index, job);
+                return None;
+            }
+            Ok(_) => job.describe(sees_errors(job.dead_letter()), false).await,
             Err(error) => Err(error),
         };
         self.finish(index, described.map_err(Arc::new))

@@ -59,6 +59,18 @@ pub enum JobError {
     Replaced(JobId),
     #[error("the dead letter of job {0} is not stored yet; try again shortly")]
     LetterUncopied(JobId),
+    #[error("the job cannot spawn, because {0}")]
+    CannotSpawn(&'static str),
+    #[error("a job has at most 100,000 children, and these are {0}; spawn the rest from `then`")]
+    TooManyChildren(usize),
+    #[error(
+        "the children of a job have at most {0} MiB, each with its parent's key and id; spawn the rest from `then`"
+    )]
+    SpawnTooLarge(usize),
+    #[error("child {0}: {1}")]
+    InvalidChild(usize, String),
+    #[error("job {0} has not spawned any children")]
+    NoChildren(JobId),
     #[error("cannot search {0} for the key: {1}")]
     Search(TopicPartition, String),
     #[error(transparent)]
@@ -77,9 +89,15 @@ impl JobError {
     /// The code on the wire.
     pub fn code(&self) -> Code {
         match self {
-            Self::NotFound(..) | Self::NotConsumed(..) => Code::RecordNotFound,
+            Self::NotFound(..) | Self::NotConsumed(..) | Self::NoChildren(_) => {
+                Code::RecordNotFound
+            }
             Self::ForeignTopic(..)
             | Self::ForeignToken(_)
+            | Self::CannotSpawn(_)
+            | Self::TooManyChildren(_)
+            | Self::SpawnTooLarge(_)
+            | Self::InvalidChild(..)
             | Self::InvalidEventId
             | Self::InvalidPage => Code::InvalidRequest,
             Self::NoQueueFor(..) => Code::GroupNotFound,

@@ -157,6 +157,12 @@ impl JobEvents {
     #[boxed]
     pub async fn step(&mut self) -> Result<Option<Vec<JobEvent>>, JobError> {
         self.job.update().await?;
+        let key = progress_key(&self.job.id);
+        if key != self.key {
+            // The stream goes on with the job's successor.
+            (self.seen, self.ends, self.wakeups, self.failed) = Default::default();
+            self.key = key;
+        }
         self.find_partitions().await?;
         let mut events = Vec::new();
         for index in 0..self.seen.positions.len() {

@@ -10,12 +10,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::completions::COPY_TIMEOUT;
 use super::copier::READ_TIMEOUT;
-use super::locate::{Located, Origin};
+use super::locate::{Located, Origin, TermLabels};
 use super::watchers::{JobUpdate, PolledStatus, Watcher};
 use super::{JobError, Jobs, state};
-use crate::GroupError;
 use crate::budget::Share;
 use crate::queues::results::records::{Delivery, on_one_line, result_key, results_topic};
+use crate::{Authenticated, GroupError};
 use pilgrimage_api::v1::JobId;
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
@@ -38,6 +38,10 @@ pub struct FollowedJob {
     pub(super) jobs: Arc<Jobs>,
     pub(super) queue: GroupName,
     pub(super) id: JobId,
+    /// The job that the caller has asked for, if this is its successor.
+    pub(super) asked: Option<JobId>,
+    /// The caller, who may not be allowed to read every successor.
+    pub(super) user: Option<Arc<Authenticated>>,
     pub(super) results: TopicName,
     /// None if its record is gone.
     pub(super) at: Option<Position>,
@@ -49,17 +53,48 @@ pub struct FollowedJob {
     pub(super) may_have_progress: bool,
     /// The result that was announced while the caller waited.
     pub(super) result: Option<Box<RawValue>>,
+    /// What a lookup of its result has found since its last update.
+    pub(super) looked_up: Option<Option<StoredRecord>>,
+    /// Whether the caller wants to wait for it and its successors.
+    pub(super) waits: bool,
     wait: Option<(Watcher, Share)>,
 }
 
 impl Jobs {
-    /// Looks a job up. Only a caller that `waits` can wait for it.
+    /// Looks a job up, or else its successor. Only a caller that `waits` can wait for it.
     #[boxed]
     pub async fn follow(
         self: &Arc<Self>,
         queue: &GroupName,
         id: JobId,
         waits: bool,
+        user: Option<Arc<Authenticated>>,
+    ) -> Result<FollowedJob, JobError> {
+        let mut job = self.find(queue, id, waits, user).await?;
+        job.follow_successors(false).await?;
+        Ok(job)
+    }
+
+    /// The same without going on to a successor.
+    pub async fn find(
+        self: &Arc<Self>,
+        queue: &GroupName,
+        id: JobId,
+        waits: bool,
+        user: Option<Arc<Authenticated>>,
+    ) -> Result<FollowedJob, JobError> {
+        let job = self.open(queue, id, waits, None).await?;
+        Ok(FollowedJob { user, ..job })
+    }
+
+    /// The same for a job whose status may be `known`.
+    #[boxed]
+    pub(super) async fn open(
+        self: &Arc<Self>,
+        queue: &GroupName,
+        id: JobId,
+        waits: bool,
+        known: Option<JobStatus>,
     ) -> Result<FollowedJob, JobError> {
         let (at, origin) = match self.locate(queue, &id).await? {
             Located::Job(at, origin) => (Some(at), origin),
@@ -74,8 +109,12 @@ impl Jobs {
             watcher.add([(0, at)]);
             watcher
         });
-        job.refresh().await?;
+        match known.filter(|_| at.is_some()) {
+            Some(status) => job.standing = Standing::Known(status),
+            None => job.refresh_with_terms().await?,
+        }
         job.check_exists().await?;
+        job.waits = waits;
         if let Some(watcher) = watcher.filter(|_| !job.is_final()) {
             let bytes = job.origin.labels.bytes();
             job.wait = Some((watcher, self.waits.take(bytes)?));
@@ -109,6 +148,10 @@ impl FollowedJob {
             origin,
             dead_letter: None,
             result: None,
+            asked: None,
+            user: None,
+            looked_up: None,
+            waits: false,
             wait: None,
         }
     }
@@ -178,7 +221,26 @@ impl FollowedJob {
         Ok(())
     }
 
+    /// The same after a scan, if that may find the job replaced or expired.
+    async fn refresh_with_terms(&mut self) -> Result<(), JobError> {
+        self.refresh().await?;
+        let (terms, now) = (self.origin.labels.terms.as_deref(), self.jobs.node.now());
+        let may_end =
+            |it: &TermLabels| it.unique.is_some() || it.expires_at.is_some_and(|at| at <= now);
+        let is_waiting = matches!(
+            self.status().map(|it| it.status),
+            Some(Status::Undelivered(_))
+        );
+        if is_waiting && terms.is_some_and(may_end) {
+            let reader = &self.jobs.queues.message_reader;
+            reader.apply_replacements(&self.queue, false).await?;
+            self.refresh().await?;
+        }
+        Ok(())
+    }
+
     fn on_polled(&mut self, reading: Option<PolledStatus>) {
+        self.looked_up = None;
         let Some(mut reading) = reading else {
             if !self.awaits_queue() {
                 self.standing = Standing::Orphaned;
@@ -205,6 +267,7 @@ impl FollowedJob {
                     has_stack: false,
                     had_result: true,
                     retried_as: None,
+                    successor: None,
                 });
                 self.result = announced.value.as_deref().and_then(on_one_line);
                 self.may_be_uncopied = true;
@@ -249,18 +312,22 @@ impl FollowedJob {
         }
     }
 
-    /// Reads the status again if a poll has contradicted it. A failure ends the wait.
+    /// Reads the status again if a poll has contradicted it, and goes on to a successor. A failure ends the wait.
     pub(super) async fn update(&mut self) -> Result<(), JobError> {
-        let Standing::InDoubt(status) = &self.standing else {
-            return Ok(());
-        };
-        self.standing = Standing::Known(status.clone());
-        self.refresh().await
+        if let Standing::InDoubt(status) = &self.standing {
+            self.standing = Standing::Known(status.clone());
+            self.refresh().await?;
+        }
+        if self.is_final() && self.result.is_none() && self.looked_up.is_none() {
+            self.follow_successors(false).await?;
+        }
+        Ok(())
     }
 
-    /// Waits until the job has ended, the time has come, or the node stops. A result can then be read in its topic.
+    /// Waits until the job has ended, the time has come, or the node stops. A result can then be read in its topic. It
+    /// fails only if the job has ended and its successor cannot be read.
     #[boxed]
-    pub async fn wait(&mut self, until: Instant, stop: &CancellationToken) {
+    pub async fn wait(&mut self, until: Instant, stop: &CancellationToken) -> Result<(), JobError> {
         while !self.is_final() {
             tokio::select! {
                 () = self.next_update() => if self.update().await.is_err() { break },
@@ -272,11 +339,14 @@ impl FollowedJob {
                 }
             }
         }
-        self.wait = None;
+        (self.wait, self.waits) = (None, false);
         if self.result.is_some() {
             // The result is durable either way.
             let _ = self.await_copy(READ_TIMEOUT).await;
+        } else if self.is_final() {
+            self.follow_successors(false).await?;
         }
+        Ok(())
     }
 
     async fn await_copy(&self, within: Duration) -> Result<(), JobError> {
@@ -286,13 +356,18 @@ impl FollowedJob {
 
     /// The record of its result, for which it may have to wait.
     pub(super) async fn stored_result(&self) -> Result<Option<StoredRecord>, JobError> {
+        if let Some(known) = &self.looked_up {
+            return Ok(known.clone());
+        }
         let (jobs, key) = (&self.jobs, result_key(&self.id));
         let found = jobs.last_record(&self.results, &key).await?;
         // A job that has run again after a reset also has its earlier result.
         let is_latest = |stored: &StoredRecord| {
             let writer = Delivery::that_wrote(&stored.record).map(|it| it.generation);
-            self.status()
-                .is_none_or(|it| writer == Some(it.token.generation()))
+            self.status().is_none_or(|it| match it.status {
+                Status::Ended(Outcome::Replaced) => writer.is_none(),
+                _ => writer == Some(it.token.generation()),
+            })
         };
         if !self.may_be_uncopied || found.as_ref().is_some_and(is_latest) {
             return Ok(found);

@@ -10,7 +10,9 @@ use crate::read::RecordCursor;
 use crate::read::sparse::Wanted;
 use crate::{FetchError, GroupError};
 use pilgrimage_api::v1::JobId;
-use pilgrimage_core::record::{Record, RedrivenCopy, StoredRecord, due, task_of};
+use pilgrimage_core::record::{
+    JOB_PARENT, JOB_UNIQUE, Record, RedrivenCopy, StoredRecord, Terms, due, task_of,
+};
 use pilgrimage_core::types::{Code, GroupName, Offset, Partition, Timestamp};
 use pilgrimage_engine::queue::Position;
 
@@ -28,6 +30,43 @@ const NEAR_OFFSETS: u64 = 32;
 pub struct JobLabels {
     pub(super) key: Option<Bytes>,
     pub(super) task: Option<Box<str>>,
+    /// Only a stored record tells them.
+    pub(super) terms: Option<Box<TermLabels>>,
+}
+
+/// What the headers with a job's terms show.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct TermLabels {
+    pub(super) unique: Option<Box<str>>,
+    pub(super) expires_at: Option<Timestamp>,
+    pub(super) parent: Option<JobId>,
+    /// The number of the children that it follows, unless it is a redriven copy.
+    pub(super) children: Option<u32>,
+}
+
+impl TermLabels {
+    fn of(stored: &StoredRecord) -> Option<Box<Self>> {
+        let record = &stored.record;
+        let terms = Terms::of(record, stored.timestamp).unwrap_or_default();
+        let is_copy = (record.headers.iter()).any(|it| RedrivenCopy::is_header(&it.0));
+        let labels = Self {
+            unique: terms
+                .name
+                .and(record.header_text(JOB_UNIQUE))
+                .map(Box::from),
+            expires_at: terms.expires_at.filter(|_| !is_copy),
+            parent: record
+                .header_text(JOB_PARENT)
+                .and_then(|it| it.parse().ok()),
+            children: terms.children.filter(|_| !is_copy),
+        };
+        (labels != Self::default()).then(|| Box::new(labels))
+    }
+
+    fn bytes(&self) -> usize {
+        let parent = self.parent.as_ref().map_or(0, |it| it.topic.as_str().len());
+        size_of::<Self>() + parent + self.unique.as_deref().map_or(0, str::len)
+    }
 }
 
 impl JobLabels {
@@ -36,11 +75,14 @@ impl JobLabels {
         Self {
             key: record.key.as_deref().map(Bytes::copy_from_slice),
             task: task_of(record).map(Box::from),
+            terms: None,
         }
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.key.as_ref().map_or(0, Bytes::len) + self.task.as_deref().map_or(0, str::len)
+        self.terms.as_deref().map_or(0, TermLabels::bytes)
+            + self.key.as_ref().map_or(0, Bytes::len)
+            + self.task.as_deref().map_or(0, str::len)
     }
 }
 
@@ -57,7 +99,10 @@ impl Origin {
     pub(super) fn of(stored: &StoredRecord) -> Self {
         let headers = stored.record.headers.iter();
         Self {
-            labels: JobLabels::of(&stored.record),
+            labels: JobLabels {
+                terms: TermLabels::of(stored),
+                ..JobLabels::of(&stored.record)
+            },
             due: headers
                 .filter_map(|(name, value)| due(name, value, stored.timestamp))
                 .max(),

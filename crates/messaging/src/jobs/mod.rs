@@ -3,6 +3,7 @@
 //! The queue's coordinator knows a job's state, and the topic `QUEUE.results` holds its progress and its result.
 //! `completions` takes results from workers, `copier` moves them to that topic, and `watchers` tells their callers.
 
+pub(crate) mod children;
 mod completions;
 pub(crate) mod copier;
 mod description;
@@ -16,8 +17,10 @@ mod operations;
 pub(crate) mod requests;
 mod results_topic;
 mod retry;
+pub(crate) mod spawn;
 mod state;
 mod submissions;
+mod successors;
 mod waits;
 mod watchers;
 mod workers;

@@ -112,16 +112,14 @@ impl FollowedJob {
     /// Cancels the job, unless it has ended. Either way it has its final state afterwards.
     #[boxed]
     pub async fn cancel(&mut self) -> Result<(), JobError> {
-        let Some(at) = self.at.filter(|_| !self.is_final()) else {
+        if self.is_final() {
             return Ok(());
-        };
+        }
         let (jobs, deadline) = (self.jobs.clone(), Instant::now() + TRANSACTION_TIMEOUT);
-        // Scans skip a cancelled record, so the message that it replaces would stay.
-        jobs.queues
-            .message_reader
-            .apply_replacements(&self.queue, false)
-            .await?;
-        loop {
+        let (reader, queue) = (&jobs.queues.message_reader, self.queue.clone());
+        while let Some(at) = self.at {
+            // Scans skip a cancelled record, so the message that it replaces would stay.
+            reader.apply_replacements(&queue, false).await?;
             match jobs
                 .coordinators
                 .request(&self.queue, CancelJob(self.queue.clone(), at))
@@ -131,14 +129,20 @@ impl FollowedJob {
                 Cancellation::TooScattered => return Err(JobError::TooScattered(self.id.clone())),
                 Cancellation::InFlight | Cancellation::Finished => {}
             }
+            if (self.origin.labels.terms.as_ref()).is_some_and(|it| it.unique.is_some()) {
+                // That scan lets the job's placeholders lead to it.
+                reader.apply_replacements(&queue, false).await?;
+            }
             self.refresh().await?;
+            self.follow_successors(false).await?;
             if self.is_final() {
-                return Ok(());
+                break;
             }
             if deadline <= Instant::now() {
                 return Err(JobError::Busy(self.id.clone()));
             }
             sleep(RETRY_INTERVAL).await;
         }
+        Ok(())
     }
 }

@@ -41,6 +41,7 @@ coordinator_request!(
         let incomplete = context.unfinished_in(outbox::KEYS.end..u128::MAX);
         let incomplete = BTreeSet::from_iter(incomplete.map(|(key, _)| key));
         let has_uncopied_results = context.unfinished_in(outbox::KEYS).next().is_some();
+        let parents = BTreeSet::from_iter(outbox::parents(context, &name));
         let queue = match context.deleted_queue(&name) {
             Some(remains) => remains,
             None => &*find(context, &name)?,
@@ -59,6 +60,13 @@ coordinator_request!(
             // A transaction from cluster level 8 accepts a job before its result can be read.
             if awaits_result(&job) {
                 job.status = Status::InFlight(job.token.attempt());
+            }
+            // A parent runs until its children can be read.
+            let of_job = job.token.without_attempt();
+            if let Some(token) =
+                (parents.range(of_job..).next()).filter(|it| it.without_attempt() == of_job)
+            {
+                (job.status, job.token) = (Status::InFlight(token.attempt()), *token);
             }
             // Such a queue leaves out only compacted records, and the copies that `PolledStatus::exclude` recognises.
             let is_left_out = job.status == Status::Ended(Outcome::Excluded);

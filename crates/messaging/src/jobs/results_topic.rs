@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::Jobs;
+use super::{Jobs, results_topic};
 use crate::GroupError;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, TopicId, TopicName, TopicPatch};
@@ -37,6 +37,19 @@ impl Jobs {
             }
         }
         Ok(self.node.existing_topic(results).await?)
+    }
+
+    /// The same, unless the queue has such a topic.
+    pub(super) async fn ensure_results_topic(
+        &self,
+        queue: &GroupName,
+        source: &TopicName,
+    ) -> Result<(), GroupError> {
+        let results = results_topic(queue)?;
+        if self.node.known_topic(&results).await?.is_none() {
+            self.create_results_topic(queue, source, &results).await?;
+        }
+        Ok(())
     }
 
     /// Whether the results of the jobs of `source` may have their keys.

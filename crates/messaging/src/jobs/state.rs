@@ -6,6 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::Origin;
 use crate::dead_letters::of_key::FoundLetter;
 use crate::queues::results::records::{Delivery, ShownKey, error_of, started_at, value_of};
+use crate::queues::results::successors::Successor;
 use pilgrimage_api::v1::{Job, JobId, MessageState};
 use pilgrimage_core::record::{Format, Record, StoredRecord};
 use pilgrimage_core::types::Timestamp;
@@ -45,8 +46,14 @@ pub(super) fn describe(
         Status::Forgotten => (MessageState::Unknown, None),
     };
     let key = ShownKey::new(origin.labels.key.as_deref());
+    let terms = origin.labels.terms.as_deref();
     Job {
         id,
+        unique: terms.and_then(|it| it.unique.as_deref()).map(str::to_owned),
+        expires_at: terms.and_then(|it| it.expires_at).map(|it| it.0),
+        parent: terms.and_then(|it| it.parent.clone()),
+        children: None,
+        successor: None,
         task: origin.labels.task.as_deref().map(str::to_owned),
         key: key.text,
         key_base64: key.base64,
@@ -93,6 +100,18 @@ pub(super) fn add_history(job: &mut Job, status: Option<&JobStatus>) {
 
 pub(super) fn add_result(job: &mut Job, stored: &StoredRecord) {
     let result = &stored.record;
+    if let Some(successor) = Successor::of(result) {
+        if successor.spawn.is_some() {
+            (job.state, job.ended_at) = (MessageState::Done, Some(stored.timestamp.0));
+        } else if job.state == MessageState::Done {
+            // It has run itself after a reset.
+            return;
+        } else {
+            job.state = MessageState::Replaced;
+        }
+        job.successor = Some(successor.id);
+        return;
+    }
     (job.state, job.due, job.last_error) = (MessageState::Done, None, None);
     job.attempt = Delivery::that_wrote(result).map(|it| it.attempt);
     job.result_error = error_of(result);

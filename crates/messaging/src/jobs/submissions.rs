@@ -60,6 +60,24 @@ impl Jobs {
             _ => Ok(()),
         }
     }
+
+    /// Prepares a queue that has admitted jobs with terms.
+    #[boxed]
+    pub async fn admit_terms(
+        &self,
+        queue: &GroupName,
+        topic: &TopicName,
+        has_names: bool,
+    ) -> Result<(), GroupError> {
+        let what = "a job that is unique or expires";
+        self.node.require(Capability::JobTerms, what).await?;
+        // A replaced job leads to its successor through that topic.
+        if has_names && self.node.options().auto_create_topics {
+            self.ensure_results_topic(queue, topic).await?;
+        }
+        self.coordinators.announce_terms(queue).await;
+        Ok(())
+    }
 }
 
 /// Whether the user could create the queue with an acquire or a `PUT`.

@@ -21,23 +21,36 @@ const SLOW_TURN: Duration = Duration::from_millis(1500);
 /// The slow turns, which go on beside the others. Each reports whether its queue needs another.
 type SlowTurns = BTreeMap<GroupName, oneshot::Receiver<bool>>;
 
-/// Lists the queues that scan, with where their next scans begin and whether they are rebuilding an index.
-/// Only this node's coordinators are asked.
+/// Where the next scans of a queue begin.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ScanPositions {
+    of_keys: Vec<Position>,
+    of_terms: Vec<Position>,
+    /// Whether it needs a turn even if its logs end there.
+    has_chores: bool,
+}
+
+/// Lists the queues that scan. Only this node's coordinators are asked.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct FindScanPositions;
 
 coordinator_request!(
     FindScanPositions,
     "/queue/scan-positions",
-    Vec<(GroupName, (Vec<Position>, bool))>,
+    Vec<(GroupName, ScanPositions)>,
     |_asked, context| {
         // It visits each, so that those without a consumer are charged to the node's budget too.
         let names = Vec::from_iter(context.queues().map(|(name, _)| name.clone()));
         let queues = names.into_iter().filter_map(|name| {
-            let queue = context.queue(&name)?;
-            let is_rebuilding = queue.is_rebuilding();
-            let scans = queue.is_latest_per_key() || is_rebuilding;
-            scans.then(|| (name, (queue.scan_positions(), is_rebuilding)))
+            let (wall, queue) = (context.wall, context.queue(&name)?);
+            let (of_terms, has_chores) = queue.term_positions(wall);
+            let positions = ScanPositions {
+                of_keys: queue.scan_positions(),
+                of_terms,
+                has_chores: has_chores || queue.is_rebuilding(),
+            };
+            let scans = queue.is_latest_per_key() || queue.has_terms() || positions.has_chores;
+            scans.then_some((name, positions))
         });
         Ok(queues.collect())
     }
@@ -67,9 +80,10 @@ async fn scan_each(queues: &Arc<Queues>, slow: &mut SlowTurns) -> bool {
     slow.retain(|_, turn| turn.try_recv() == Err(TryRecvError::Empty));
     let listed = queues.coordinators.request_each(FindScanPositions, true);
     let (mut ends, mut topics, mut has_more) = (BTreeMap::new(), BTreeSet::new(), false);
-    for (queue, (positions, mut is_behind)) in listed.await.all {
-        for at in positions {
-            topics.insert(at.topic);
+    for (queue, positions) in listed.await.all {
+        let mut is_behind = positions.has_chores;
+        topics.extend(positions.of_keys.iter().map(|it| it.topic));
+        for at in positions.of_keys.into_iter().chain(positions.of_terms) {
             let key = (at.topic, at.partition);
             let end = match ends.get(&key) {
                 Some(end) => *end,

@@ -10,7 +10,7 @@ use crate::{From, GroupError};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName};
 use pilgrimage_engine::group::Topics;
-use pilgrimage_engine::queue::{Position, Queue, Refusal, Settings};
+use pilgrimage_engine::queue::{Exits, Position, Queue, Refusal, Settings};
 use pilgrimage_node::coordinator::{Context, Subject, SubjectState};
 
 /// How many partitions are asked for their start at a time.
@@ -61,12 +61,15 @@ impl Configure {
     /// Creates the queue, perhaps in the place of a provisional one.
     fn create(mut self, context: &mut Context<'_>) -> Result<(), Denial> {
         let wall = context.wall;
+        // Only a provisional queue is found here, whose scans may have finished jobs.
+        let mut exits = Exits::default();
         let remains = match find(context, &self.queue) {
             _ if !self.only_make => None,
             Ok(provisional) => {
                 // A job may have added one since the request was made.
                 let topics = provisional.settings().topics.iter().cloned();
                 self.change.settings.topics.extend(topics);
+                exits = provisional.exits();
                 provisional.configured_remains(&self.queue, wall)
             }
             Err(_) => context.deleted_queue(&self.queue).map(Queue::stored),
@@ -86,6 +89,7 @@ impl Configure {
             self.check_inheritance(remains, &topics)?;
             queue.inherit(remains);
         }
+        queue.store_exits(exits);
         queue.follow(&topics, &self.starts, 0);
         queue.set_fairness(fairness);
         queue.set_urgent(urgent, &topics);

@@ -1,4 +1,4 @@
-//! Has a queue with `latest_per_key` scan its partitions apart from an acquire.
+//! Has a queue with `latest_per_key` or terms scan its partitions apart from an acquire.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
 use std::collections::BTreeSet;
@@ -26,8 +26,12 @@ coordinator_request!(
     "/queue/scan",
     Option<Reservation>,
     |asked, context| {
-        let now = context.now;
-        Ok(find(context, &asked.0)?.reserve_scans(asked.1, now))
+        let (now, wall) = (context.now, context.wall);
+        let queue = find(context, &asked.0)?;
+        if queue.has_terms() {
+            queue.advance(now, wall);
+        }
+        Ok(queue.reserve_scans(asked.1, now))
     }
 );
 
@@ -114,8 +118,8 @@ impl MessageReader {
             .await
     }
 
-    /// Applies the replacements that were written before this call. Without `latest_per_key`, it only continues the
-    /// index of parked messages.
+    /// Applies the replacements that were written before this call. It also continues the index of parked messages,
+    /// and ends the jobs that have expired.
     #[boxed]
     pub async fn apply_replacements(
         &self,

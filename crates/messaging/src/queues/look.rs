@@ -8,14 +8,16 @@ use futures_util::{StreamExt, stream};
 
 use super::found_records::Records;
 use super::message_reader::{AT_ONCE, MessageReader, TAKE_BYTES};
-use super::{Take, foreign_copies};
+use super::{Take, foreign_copies, has_jobs};
 use crate::FetchError;
 use crate::budget::{READ_COPIES, header_memory};
 use crate::read::sparse::Wanted;
 use crate::read::{Amount, RecordCursor, report_corrupt};
-use pilgrimage_core::record::{Record, RecordRef, RedrivenCopy, StoredRecord, due, hash_key};
+use pilgrimage_core::record::{
+    Record, RecordRef, RedrivenCopy, StoredRecord, Terms, due, hash_key,
+};
 use pilgrimage_core::tuning::{self, RarePath, threshold};
-use pilgrimage_core::types::{GroupName, Offset, Timestamp, TopicId, TopicName};
+use pilgrimage_core::types::{Capability, GroupName, Offset, Timestamp, TopicId, TopicName};
 use pilgrimage_engine::queue::{Candidate, CandidateKind, Found, Read, ReadKind};
 
 /// Bytes read at a time from one partition; at first as many as small messages take.
@@ -76,7 +78,11 @@ impl MessageReader {
             let name = names.get(&run[0].topic);
             async move {
                 let name = name.ok_or(Unread::NoTopic)?;
-                if run[0].is_scan() {
+                if run[0].kind == ReadKind::Terms {
+                    let most = each.min(threshold("scan_bytes", 1024, READ_BYTES));
+                    let scan = Box::pin(self.look_at(queue, name, run, most));
+                    return scan.await.map_err(Unread::Failed);
+                } else if run[0].is_scan() {
                     let scan = Box::pin(self.scan(queue, name, run[0]));
                     return scan.await.map_err(Unread::Failed);
                 }
@@ -286,6 +292,8 @@ impl MessageReader {
         let (mut left, mut retained_from) = (u64::from(read.max_messages()), read.from);
         let (mut messages, mut records) = (Vec::new(), Vec::new());
         let (mut replacements, mut append_times) = (Vec::new(), Vec::new());
+        let (mut all_terms, is_for_terms) = (Vec::new(), read.kind == ReadKind::Terms);
+        let has_terms = has_jobs(queue) && self.node.allows(Capability::JobTerms);
         let (mut at, mut bytes) = (read.from, 0);
         let mut end = read.from;
         // Decoded headers can take many times the bytes of their batch.
@@ -337,7 +345,7 @@ impl MessageReader {
                 if !is_sparse {
                     bytes += batch.weight();
                 }
-                if !read.is_scan() {
+                if !read.is_scan() || is_for_terms {
                     append_times.push((batch.header.base_offset, batch.header.append_time));
                 }
                 let unpacked = batch.decompress().map_err(corrupt)?;
@@ -373,6 +381,12 @@ impl MessageReader {
                         true => bytes += stored.record.size(),
                         false => left -= 1,
                     }
+                    let terms = Terms::of(&stored.record, stored.timestamp).filter(|_| has_terms);
+                    match terms.and_then(|it| if is_copy { it.of_copy() } else { Some(it) }) {
+                        Some(terms) => all_terms.push((stored.offset, terms)),
+                        None if is_for_terms => continue,
+                        None => {}
+                    }
                     messages.push(match finds_replacements(read) {
                         true if is_replacing => {
                             candidate(&record).replacing(record.value.is_none())
@@ -401,6 +415,7 @@ impl MessageReader {
             to: at,
             end,
             messages,
+            terms: all_terms,
         };
         Ok(RunFound {
             found,
@@ -464,5 +479,6 @@ fn part_of(all: &Found, read: &Read) -> Found {
         to: all.to.clamp(read.from, end_of(read)),
         end: all.end,
         messages: all.messages[index(read.from)..index(end_of(read))].to_vec(),
+        terms: all.terms_within(&(read.from.0..end_of(read).0)).to_vec(),
     }
 }

@@ -89,12 +89,15 @@ impl MessageReader {
     /// The second half of [`take`](Self::take).
     pub(super) async fn lock(
         &self,
-        take: Take,
+        mut take: Take,
         (mut records, share): (Records, Share),
         early: bool,
         terms: Option<&mut JobTerms>,
     ) -> Result<(Vec<Message>, Share), GroupError> {
         let queue = take.queue.clone();
+        if take.reservation.may_replace {
+            take.successors = self.successor_topic(&queue).await?;
+        }
         let taken = match terms {
             None => self
                 .coordinators

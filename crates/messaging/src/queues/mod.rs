@@ -40,6 +40,7 @@ pub(super) mod results;
 pub mod routing;
 mod sqs_expiry;
 mod task_metrics;
+pub(crate) mod terms;
 pub(super) mod unfinished;
 mod unreadable_delays;
 mod wait_times;
@@ -61,6 +62,9 @@ pub use task_metrics::{TaskMetrics, TaskTotals};
 pub use unreadable_delays::UnreadableDelays;
 pub use wait_times::WaitTimes;
 
+pub(crate) use terms::expect_terms;
+
+use self::results::successors::SuccessorTopic;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -238,6 +242,8 @@ impl Reserve {
         let reserved = match (self.uncounted, self.runs) {
             // An urgent message may have come since the queue last heard where its logs end.
             _ if lacks_ends && queue.fairness().has_urgent => None,
+            // So may a newer job of a unique name.
+            _ if lacks_ends && queue.merges_names() => None,
             (true, _) if self.max == 0 && queue.fairness().is_off() => {
                 queue.reserve_held(now, wall)
             }
@@ -299,6 +305,9 @@ pub(super) struct Take {
     /// The state that has the acquire's acknowledgements. No other one hands out messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     state_id: Option<u64>,
+    /// Where the callers of the jobs that it replaces learn their successors. From cluster level 10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    successors: Option<SuccessorTopic>,
 }
 
 impl Take {
@@ -314,6 +323,7 @@ impl Take {
             histories: Vec::new(),
             lock_ms: None,
             state_id: None,
+            successors: None,
         }
     }
 
@@ -348,8 +358,15 @@ coordinator_request!(Take, "/queue/take", Vec<Lease>, |asked, context| {
     if is_raised || is_salted || begins_outcomes || begins_history {
         store_whole(context, &asked.queue)?;
     }
+    if found.iter().flatten().any(|it| !it.terms.is_empty()) {
+        expect_terms(context, &asked.queue)?;
+    }
+    let may_replace = asked.successors.is_none_or(|it| it.has_room(context));
     let queue = find(context, &asked.queue)?;
     queue.advance(now, wall);
+    if !may_replace {
+        queue.pause_replacements(&asked.reservation);
+    }
     queue.leave_unread(&asked.reservation, &asked.unread);
     queue.learn_histories(&asked.reservation, &asked.histories);
     queue.salt_keys(&asked.reservation, &mut found, &asked.key_tails);
@@ -364,7 +381,14 @@ coordinator_request!(Take, "/queue/take", Vec<Lease>, |asked, context| {
     for lease in &mut leases {
         lease.until = lease.until.saturating_sub(now);
     }
+    let replacements = asked
+        .reservation
+        .may_replace
+        .then(|| queue.take_replacements());
     keep(context, asked.queue, changes, false);
+    if let Some((topic, replacements)) = asked.successors.zip(replacements) {
+        topic.store_replacements(context, &replacements);
+    }
     Ok(leases)
 });
 

@@ -7,11 +7,15 @@ use serde::{Deserialize, Serialize};
 use super::Queues;
 use super::report::ListLetterTopics;
 use crate::coordinators::coordinator_request;
-use crate::{GroupError, Listed};
+use crate::{From, GroupError, Listed};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Capability, GroupName, TopicId, TopicName};
+use pilgrimage_core::types::{
+    Capability, GroupName, Offset, Timestamp, TopicId, TopicName, TopicPartition,
+};
 use pilgrimage_engine::queue::Position;
 use pilgrimage_node::node::Holder;
+
+const CLOCK_SKEW_MS: i64 = 1_000;
 
 /// What one queue keeps.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -22,6 +26,9 @@ pub(crate) struct Unfinished {
     pub(crate) compaction: Vec<Position>,
     /// The topic in which its pending dead letters must be kept.
     pub(crate) letters: Option<TopicName>,
+    /// The time from which its results must be kept for the jobs that follow children.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) results_since: Option<Timestamp>,
 }
 
 /// Lists what the queues keep of one topic, or of all. Other nodes send it from cluster level 10.
@@ -47,6 +54,7 @@ coordinator_request!(
                 retention: queue.needed(),
                 compaction: queue.needed_by_compaction(),
                 letters: letters.cloned(),
+                results_since: queue.results_needed_since(),
             };
             Some((name.clone(), unfinished))
         });
@@ -90,11 +98,24 @@ impl Queues {
                 compaction: retention.clone(),
                 retention,
                 letters: letters.remove(&name),
+                results_since: None,
             };
             (name, unfinished)
         });
         let all = all.collect();
         Listed { all, missing, more }
+    }
+
+    /// The first result in a partition that is not older than `since`, even if the nodes' clocks differ. In doubt, all are.
+    pub(crate) async fn first_result_since(
+        &self,
+        log: &TopicPartition,
+        since: Timestamp,
+    ) -> Offset {
+        let from = From::Timestamp(Timestamp(since.0.saturating_sub(CLOCK_SKEW_MS).max(0)));
+        let resolving = self.reader.resolve(&log.topic, log.partition, from);
+        let first = self.reader.while_led(&log.topic, log.partition, resolving);
+        first.await.unwrap_or(Offset::ZERO)
     }
 
     /// A queue whose messages keep compaction from the end of the topic. It fails if a coordinator does not respond,

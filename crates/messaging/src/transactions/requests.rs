@@ -178,6 +178,7 @@ coordinator_request!(
             appends,
             holds,
             appended: Vec::new(),
+            parent: None,
         };
         let subject = Subject::Transaction(transaction.key);
         context.put(subject, SubjectState::Transaction(decided));
@@ -238,6 +239,7 @@ pub(super) fn finish(context: &mut Context<'_>, key: u128, done: Done) {
         && !known.is_over()
     {
         let finished = Transaction {
+            parent: None,
             id: known.id,
             fingerprint: known.fingerprint,
             decided_at: known.decided_at,

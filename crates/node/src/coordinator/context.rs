@@ -55,6 +55,11 @@ impl Context<'_> {
         self.restored_at.max(self.view.catalog.outage_ended_at())
     }
 
+    /// The cluster's metadata.
+    pub fn view(&self) -> Arc<View> {
+        self.view.clone()
+    }
+
     /// The state of a subject.
     pub fn get(&mut self, subject: &Subject) -> Option<&mut SubjectState> {
         self.state.existing(subject)

@@ -168,6 +168,7 @@ impl<'a> Row<'a> {
             json => serde_json::from_slice(json).ok()?,
         };
         Some(Transaction {
+            parent: None,
             id: u128::from_le_bytes(*id),
             fingerprint: u128::from_le_bytes(*fingerprint),
             decided_at: self.time,
@@ -197,6 +198,7 @@ pub(super) mod tests {
             spread: vec![12],
             appends: Vec::new(),
             holds: None,
+            parent: None,
             appended: vec![Appended {
                 base_offset: Offset(5_000_000_000),
                 count: 300,

@@ -46,7 +46,7 @@ pub use state::{Entry, SubjectState};
 pub use subject::Subject;
 pub use table::Table;
 pub use task::{DeletesBy, spawn};
-pub use transaction::{Transaction, TransactionAppend};
+pub use transaction::{Parent, Transaction, TransactionAppend};
 pub use wakeups::{WakeupLog, Woken};
 
 /// The internal topic that holds the state of groups, queues and transactions.

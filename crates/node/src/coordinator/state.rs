@@ -486,6 +486,7 @@ mod tests {
             appends: Vec::new(),
             holds: None,
             appended: Vec::new(),
+            parent: None,
         })
     }
 

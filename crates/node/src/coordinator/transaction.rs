@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::partition::Appended;
 use pilgrimage_core::types::{GroupName, Partition, Timestamp, TopicId};
 use pilgrimage_engine::group::Offsets;
+use pilgrimage_engine::queue::Token;
 
 /// A transaction of one request (PROTOCOL X1). That it stands in the log is the decision: whatever it
 /// is to append is appended from then on, again and again until every partition has it. Each batch
@@ -40,6 +41,22 @@ pub struct Transaction {
     /// Where it was appended, once all of it is.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub appended: Vec<Appended>,
+    /// The job whose children its batch has. From cluster level 10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<Box<Parent>>,
+}
+
+/// A job that has spawned children (PROTOCOL Q43). They go to its own partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Parent {
+    /// Its queue.
+    pub queue: GroupName,
+    /// The delivery that has spawned them.
+    pub token: Token,
+    /// The timestamp of its record.
+    pub submitted_at: Timestamp,
+    /// The timestamp of theirs.
+    pub spawned_at: Timestamp,
 }
 
 impl Transaction {

@@ -15,7 +15,7 @@ use crate::timetable::Timing;
 use crate::{Result, ScheduleError, Schedules};
 use pilgrimage_api::v1::{NewRecord, ScheduleSettings, SchedulesDeclared, TaskSchedule};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::record::{TASK, hash_key, task_name};
+use pilgrimage_core::record::{JOB_UNIQUE, TASK, hash_key, task_name};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Capability, Code, GroupName};
@@ -62,9 +62,9 @@ fn version_of(of: &Definition) -> Version {
     }
 }
 
-/// It also tells the schedule of a task from another one with such a name.
+/// Its unique name keeps ticks from piling up. It also tells the schedule of a task from another one with such a name.
 fn record_of(task: &str) -> String {
-    format!(r#"{{"value":{{}},"headers":{{"{TASK}":"{task}"}}}}"#)
+    format!(r#"{{"value":{{}},"headers":{{"{TASK}":"{task}","{JOB_UNIQUE}":"cron"}}}}"#)
 }
 
 fn invalid(detail: String) -> ScheduleError {
@@ -209,6 +209,9 @@ impl UserSchedules<'_> {
         self.put(name, &declared.settings, record_of(declared.task))
             .await?;
         self.audit_declared(format!("PUT /v1/schedules/{name}"));
+        if let Ok(queue) = declared.settings.topic.parse() {
+            self.schedules.coordinators.announce_terms(&queue).await;
+        }
         Ok(())
     }
 

@@ -241,6 +241,13 @@ class IssuedToken(TypedDict):
     token: str
 
 
+class JobChildren(TypedDict):
+    """How far the children of a job are."""
+
+    ended: int
+    total: int
+
+
 MessageState = Literal["not_reached", "excluded", "delayed", "in_flight", "retrying", "done", "replaced", "cancelled", "dead", "expired", "skipped", "unknown"]
 
 
@@ -248,14 +255,17 @@ class Job(TypedDict):
     """A job. The fields that do not apply are absent."""
 
     attempt: NotRequired[int | None]
+    children: NotRequired[JobChildren]
     due: NotRequired[int | None]
     ended_at: NotRequired[int | None]
+    expires_at: NotRequired[int | None]
     id: str
     input: NotRequired[Any]
     input_base64: NotRequired[str | None]
     key: NotRequired[str | None]
     key_base64: NotRequired[str | None]
     last_error: NotRequired[str | None]
+    parent: NotRequired[str | None]
     progress: NotRequired[Any]
     result: NotRequired[Any]
     result_error: NotRequired[str | None]
@@ -265,7 +275,9 @@ class Job(TypedDict):
     started_at: NotRequired[int | None]
     state: MessageState
     submitted_at: NotRequired[int | None]
+    successor: NotRequired[str | None]
     task: NotRequired[str | None]
+    unique: NotRequired[str | None]
 
 
 class JobList(TypedDict):

@@ -143,6 +143,8 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("POST /v1/queues/{group}/jobs/{id}/retry", &["alter group", "read topic", "write topic"], 404),
     ("POST /v1/queues/{group}/jobs/{id}/progress", &["read group", "read topic", "write topic"], 400),
     ("POST /v1/queues/{group}/jobs/{id}/result", &["read group", "read topic", "write topic"], 400),
+    ("POST /v1/queues/{group}/jobs/{id}/spawn", &["read group", "read topic", "write topic"], 400),
+    ("GET /v1/queues/{group}/jobs/{id}/children", &["describe group", "read topic"], 404),
 
     // What depends on a schedule's owner is tested in `schedules::access`.
     ("PUT /v1/schedules/{name}", &["read group"], 400),

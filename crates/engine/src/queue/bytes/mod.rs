@@ -32,6 +32,7 @@ const IN_DOUBT: Timestamp = Timestamp(i64::MIN);
 const SCAN: u32 = u32::MAX;
 const INDEX: u32 = u32::MAX - 1;
 const SHORT_SCAN: u32 = INDEX - 1 - SCAN_MESSAGES;
+const TERMS: u32 = SHORT_SCAN;
 
 /// A missing key is written as 0.
 fn hash_of(key: Key) -> u64 {
@@ -132,6 +133,7 @@ impl From<Read> for wire::Read {
                 ReadKind::Scan => SCAN,
                 ReadKind::ShortScan(count) => SHORT_SCAN + count,
                 ReadKind::Index => INDEX,
+                ReadKind::Terms => TERMS,
             },
         }
     }
@@ -146,7 +148,8 @@ impl From<wire::Read> for Read {
             kind: match read.count {
                 SCAN => ReadKind::Scan,
                 INDEX => ReadKind::Index,
-                count @ ..=SHORT_SCAN => ReadKind::Messages(count),
+                TERMS => ReadKind::Terms,
+                count @ ..SHORT_SCAN => ReadKind::Messages(count),
                 count => ReadKind::ShortScan(count - SHORT_SCAN),
             },
         }

@@ -1,7 +1,7 @@
 //! Handing messages out: what a reservation's reads have found becomes leases and steps.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::ops::Range;
 
@@ -43,7 +43,7 @@ pub struct Lease {
 pub(crate) struct Acquiring {
     pub(crate) reserved: Reserved,
     lock_ms: u32,
-    now: Moment,
+    pub(crate) now: Moment,
     pub(crate) wall: Timestamp,
     pub(crate) has_one_look: bool,
     leases: Vec<Lease>,
@@ -54,6 +54,10 @@ pub(crate) struct Acquiring {
     keys: Vec<NonZeroU64>,
     /// Where its scans have reached the end of the log. Elsewhere, a newer record may have replaced any message.
     scanned_to: BTreeMap<Slot, u64>,
+    /// The unique jobs that have taken the place of older ones.
+    pub(crate) promoted: Vec<MessageId>,
+    /// Whether it has met a unique job that no scan has read.
+    pub(crate) wants_scan: bool,
 }
 
 impl Acquiring {
@@ -63,7 +67,7 @@ impl Acquiring {
     }
 
     /// Adds changes that were applied after the steps so far.
-    fn extend(&mut self, changes: impl IntoIterator<Item = Change>) {
+    pub(crate) fn extend(&mut self, changes: impl IntoIterator<Item = Change>) {
         for change in changes {
             self.end_moves();
             self.changes.push(change);
@@ -92,6 +96,8 @@ pub(crate) struct Choice {
     /// With limits, how many of them each key has.
     taken_of: BTreeMap<Key, u32>,
     pub(crate) parker: Parker,
+    /// The new messages that are tracked, and leased only by a later look.
+    pub(crate) deferred: BTreeSet<u64>,
     steps: BTreeMap<Step, Ranges>,
     ended: BTreeMap<Outcome, Ranges>,
 }
@@ -136,7 +142,7 @@ impl Look {
             // What was delivered before and lies beyond the end of the log was cut off by an unclean election.
             LookKind::Tracked => self.offsets.start < found.to.max(found.end).0,
             LookKind::ShortScan | LookKind::Index => self.offsets.start < found.to.0,
-            LookKind::New | LookKind::Scan => true,
+            LookKind::New | LookKind::Scan | LookKind::Terms => true,
         }
     }
 }
@@ -206,7 +212,7 @@ impl Queue {
     ) -> Result<(Vec<Lease>, Vec<Change>), Refusal> {
         let now = Moment(now);
         let mut reserved = self.end(reservation).ok_or(Refusal::ReservationOver)?;
-        if self.agenda.turns.is_some() {
+        if self.agenda.turns.is_some() || self.has_terms() {
             self.pass(now, wall);
         }
         let mut looks = std::mem::take(&mut reserved.looks);
@@ -222,6 +228,8 @@ impl Queue {
             changes: Vec::new(),
             keys: Vec::new(),
             scanned_to: BTreeMap::new(),
+            promoted: Vec::new(),
+            wants_scan: false,
         };
         let (mut start, mut has_new) = (0, false);
         while let Some(first) = looks.get(start) {
@@ -247,6 +255,12 @@ impl Queue {
                 .give_back(&looks[group.clone()]);
             start = group.end;
         }
+        let promoted = std::mem::take(&mut acquiring.promoted);
+        for (mut look, scan) in Self::promoted_looks(&looks, found, &promoted) {
+            let look = std::slice::from_mut(&mut look);
+            self.take_found(look, &found[scan..=scan], &[], &mut acquiring);
+        }
+        self.conclude_terms(&mut acquiring);
         let delivered = self.store_deliveries(&acquiring.keys);
         acquiring.extend(delivered);
         if has_new {
@@ -294,9 +308,18 @@ impl Queue {
                 acquiring.extend(self.track_reserved(looks, found));
             }
             (LookKind::Index, _) => acquiring.extend(self.learn_keys(looks, found)),
+            (LookKind::Terms, Some(found)) => return self.learn_terms(&looks[0], found, acquiring),
             _ => {}
         }
         let mut choice = Choice::default();
+        match (looks[0].kind, &found[0]) {
+            _ if !self.has_terms() => {}
+            (LookKind::Tracked, _) => self.screen_tracked(looks, found, acquiring),
+            (LookKind::New, Some(found)) => {
+                choice.deferred = self.screen_new(&looks[0], found, acquiring);
+            }
+            _ => {}
+        }
         for (index, (look, found)) in looks.iter_mut().zip(found.iter().flatten()).enumerate() {
             self.choose(look, found, acquiring, &mut choice);
             if let Some(from) = retained_from.get(index) {
@@ -321,6 +344,7 @@ impl Queue {
         let pieces = self.per_partition(bounds::ends());
         let (mut editor, from) = (self.edit_reserved(look), look.offsets.start);
         match look.kind {
+            LookKind::Terms => {}
             LookKind::Index => editor.extend_index(from, found, choice),
             LookKind::Tracked => editor.choose_tracked(look, found, acquiring, choice),
             _ if editor.awaits_index() => {}
@@ -453,6 +477,7 @@ impl PartitionEditor<'_> {
             }
             let before = self.share.predecessor(entry.key, offset);
             if self.share.is_withdrawn(offset)
+                || self.share.live.terms.holds.contains_key(&offset)
                 || before.is_some_and(|it| !acquiring.is_in_run(self.slot.message(it)))
             {
                 continue;
@@ -489,7 +514,7 @@ impl PartitionEditor<'_> {
         window.saturating_sub(self.share.live.leased)
     }
 
-    fn is_due(&self, entry: &Entry, acquiring: &Acquiring) -> bool {
+    pub(crate) fn is_due(&self, entry: &Entry, acquiring: &Acquiring) -> bool {
         let is_due = match entry.stage {
             Stage::Kept { at } => at <= acquiring.wall,
             _ => self.due(entry) <= acquiring.now,

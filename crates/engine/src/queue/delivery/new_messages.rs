@@ -95,16 +95,22 @@ impl Sorter<'_> {
             }
             return false;
         }
+        let is_deferred = self.choice.deferred.contains(&offset);
         // A lease alone stores no key, and one that counts no delivery needs a tracked message.
-        if waits || key.is_some() || !self.acquiring.reserved.is_counted {
+        if waits || is_deferred || key.is_some() || !self.acquiring.reserved.is_counted {
             // With a time that is over too: a clock that is ahead may be set right before its turn comes.
             self.choice.step_one(Step::Kept(due, key), offset);
         }
-        if is_ordered && key.is_some() && (waits || !self.acquiring.reserved.has_runs) {
+        if is_ordered
+            && key.is_some()
+            && (waits || is_deferred || !self.acquiring.reserved.has_runs)
+        {
             self.keys.insert(key);
         }
         match waits {
             true => self.kept += 1,
+            // It takes the room of a delivery, so that later messages do not overtake it.
+            false if is_deferred => (self.room, self.memory) = (self.room - 1, self.memory - 1),
             false => self.choice.taken.push(offset),
         }
         true
@@ -115,8 +121,8 @@ impl Sorter<'_> {
         let Waiting { offset, key, due } = message;
         let taken = self.choice.taken.len();
         let can_track = taken + self.kept < self.memory;
-        let is_taken =
-            can_track && taken < self.room && self.choice.try_take(editor.agenda, key, offset);
+        let may_take = can_track && taken < self.room && !self.choice.deferred.contains(&offset);
+        let is_taken = may_take && self.choice.try_take(editor.agenda, key, offset);
         if !is_taken {
             let (agenda, parker) = (&*editor.agenda, &mut self.choice.parker);
             let (length, waiting) = agenda

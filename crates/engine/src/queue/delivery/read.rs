@@ -1,7 +1,9 @@
 //! What a queue asks its consumers to read, and what they find.
 
 use std::num::NonZeroU64;
+use std::ops::Range;
 
+use pilgrimage_core::record::Terms;
 use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +32,9 @@ pub struct Reservation {
     /// The indexes of the reads whose due messages need a [`KeyHistory`](crate::queue::KeyHistory).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs_histories: Vec<usize>,
+    /// Whether its acquire may replace unique jobs. From cluster level 10.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_replace: bool,
 }
 
 /// A stretch of a partition's log.
@@ -57,6 +62,8 @@ pub enum ReadKind {
     ShortScan(u32),
     /// The rest of the log, as plain candidates for the index of parked messages.
     Index,
+    /// The rest of the log, but only the messages that have terms. The consumer may get those. From cluster level 10.
+    Terms,
 }
 
 impl Read {
@@ -70,7 +77,7 @@ impl Read {
         match self.kind {
             ReadKind::Messages(count) => count,
             ReadKind::ShortScan(count) => count.min(bounds::scan_messages()),
-            ReadKind::Scan | ReadKind::Index => bounds::scan_messages(),
+            ReadKind::Scan | ReadKind::Index | ReadKind::Terms => bounds::scan_messages(),
         }
     }
 }
@@ -85,9 +92,18 @@ pub struct Found {
     pub end: Offset,
     /// The messages, by ascending offset.
     pub messages: Vec<Candidate>,
+    /// The terms of those that have any, in the same order. From cluster level 10.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub terms: Vec<(Offset, Terms)>,
 }
 
 impl Found {
+    /// The terms at these offsets.
+    pub fn terms_within(&self, offsets: &Range<u64>) -> &[(Offset, Terms)] {
+        let index = |offset| self.terms.partition_point(|it| it.0.0 < offset);
+        &self.terms[index(offsets.start)..index(offsets.end.max(offsets.start))]
+    }
+
     pub(crate) fn at(&self, offset: u64) -> Option<&Candidate> {
         let index = self
             .messages

@@ -7,6 +7,7 @@ use pilgrimage_core::types::{Offset, Partition, Timestamp, limits};
 use crate::queue::bounds::threshold;
 use crate::queue::state::agenda::{Look, LookKind, Reserved};
 use crate::queue::state::transition::PartitionEditor;
+use crate::queue::terms::ScanTargets;
 use crate::queue::{Moment, Queue, Read, Reservation, Slot};
 
 /// How long a reservation lasts, in milliseconds: longer than a read takes.
@@ -38,6 +39,7 @@ impl Queue {
 
     pub(crate) fn choose_looks(&mut self, max: usize, now: Moment, wall: Timestamp) -> Vec<Look> {
         self.pass(now, wall);
+        self.end_needless_holds();
         if 0 < max {
             self.agenda.wanted = now;
         }
@@ -77,7 +79,18 @@ impl Queue {
 
     pub(crate) fn reservation(
         &mut self,
+        mut looks: Vec<Look>,
+        max: usize,
+        now: Moment,
+    ) -> Option<Reservation> {
+        let scan_targets = self.add_term_scans(&mut looks, false);
+        self.reservation_with(looks, scan_targets, max, now)
+    }
+
+    pub(crate) fn reservation_with(
+        &mut self,
         looks: Vec<Look>,
+        scan_targets: Option<ScanTargets>,
         max: usize,
         now: Moment,
     ) -> Option<Reservation> {
@@ -100,6 +113,7 @@ impl Queue {
             id,
             reads,
             needs_histories: self.looks_needing_histories(&looks),
+            may_replace: scan_targets.is_some(),
         };
         let reserved = Reserved {
             reservation: reservation.clone(),
@@ -110,6 +124,7 @@ impl Queue {
             is_counted: true,
             unread: BTreeSet::new(),
             may_be_parked: BTreeMap::new(),
+            scan_targets,
         };
         self.agenda.reservations.insert(id, reserved);
         Some(reservation)
@@ -165,7 +180,7 @@ impl Queue {
             while 0 < room
                 && let Some(offset) = match only_undelayed {
                     true => live.undelayed.first().copied(),
-                    false => live.ready.first(),
+                    false => live.next_ready(),
                 }
             {
                 let last = looks.last_mut();

@@ -141,7 +141,11 @@ impl Queue {
     /// The offsets of a partition that [`describe`](Self::describe) counts as unseen.
     pub fn unseen(&self, topic: TopicId, partition: Partition, wall: Timestamp) -> Option<Ranges> {
         let slot = self.slot(topic, partition)?;
-        let mut unseen = self.share(slot)?.unseen.clone();
+        let share = self.share(slot)?;
+        let mut unseen = share.unseen.clone();
+        for offset in share.live.terms.placeholders.keys().rev() {
+            unseen.remove(*offset..offset + 1);
+        }
         for passed in &self.agenda.passed {
             if passed.slot == slot && wall < passed.due {
                 unseen.remove(passed.offsets());

@@ -88,6 +88,11 @@ impl Queue {
         let share = slot.and_then(|slot| self.share(slot));
         // A scan would skip a finished record, and deliver the message that it replaces.
         let unread = share.filter(|it| self.latest_per_key && it.unseen.contains(offset));
+        let id = slot.map(|it| it.message(offset));
+        if id.is_some_and(|it| self.lacks_terms(it, now)) {
+            return Err(CancelError::Unread);
+        }
+        let submit = id.and_then(|it| self.covering_submit(it, now));
         let (outcome, mut changes) = match unread {
             // It stays unseen, and a scan takes it for a tombstone. While the consumer is paused, none comes.
             Some(share) if self.is_filtered => {
@@ -101,6 +106,10 @@ impl Queue {
         let cancelled = slot.filter(|_| outcome == Cancellation::Cancelled);
         draft.extend(cancelled.map(|slot| (slot.message(offset), Step::Cancelled)));
         changes.extend(self.take(&mut draft, now));
+        if let Some(id) = id.filter(|_| outcome == Cancellation::Cancelled) {
+            changes.extend(submit.and_then(|it| self.end_placeholders(&it, now)));
+            changes.extend(self.cancel_children(id, now));
+        }
         Ok((outcome, changes))
     }
 

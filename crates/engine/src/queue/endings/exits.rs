@@ -16,7 +16,7 @@ use crate::queue::{Action, Change, Moment, Outcome, Position, Queue, Ranges, Ste
 pub struct Exits {
     /// Dead messages of topics that the queue no longer consumes. The other partitions count their own.
     pub dead: u64,
-    /// Expired messages of those topics.
+    /// Expired messages of those topics, and the jobs that have not begun in time.
     pub expired: u64,
     /// Dead messages that got no letter.
     pub dropped: u64,
@@ -60,7 +60,7 @@ impl SharePartition {
     }
 
     /// The end of the log, as far as it is known.
-    fn known_end(&self) -> u64 {
+    pub(crate) fn known_end(&self) -> u64 {
         let seen = self.unseen.last().map_or(0, |rest| rest.start);
         seen.max(self.live.end.unwrap_or(0))
     }

@@ -275,7 +275,7 @@ impl Queue {
             ..Settings::default()
         };
         let mut remains = Self::empty(self.generation, settings);
-        remains.deleted_at = Some(wall);
+        (remains.deleted_at, remains.name_salt) = (Some(wall), self.name_salt);
         remains.detached = self.detached.clone();
         remains.former = self.former.clone();
         // Remains last as long as one of their former topics does.
@@ -292,7 +292,7 @@ impl Queue {
         self.generation = self.generation.max(remains.generation + 1);
         self.detached = remains.detached.clone();
         self.former = remains.former.clone();
-        self.is_paused = remains.is_paused;
+        (self.is_paused, self.name_salt) = (remains.is_paused, remains.name_salt);
     }
 
     /// The configuration that these [remains](Self::configured_remains) have kept.

@@ -155,6 +155,7 @@ impl SharePartition {
             to,
             end: found.end,
             messages: messages.collect(),
+            terms: Vec::new(),
         })
     }
 }

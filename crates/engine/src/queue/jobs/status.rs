@@ -32,6 +32,10 @@ pub struct JobStatus {
     /// The job that retries it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retried_as: Option<RetriedAs>,
+    /// If it is the placeholder of a unique name, the job that will run in its place, with its timestamp. From cluster
+    /// level 10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub successor: Option<(Position, Timestamp)>,
 }
 
 /// What a token is to a job.
@@ -117,6 +121,7 @@ impl Queue {
                 Status::Ended(Outcome::Accepted) | Status::AcceptedOrExcluded
             ) && share.history.completed.contains(offset),
             retried_as: share.history.retries.get(&offset).copied(),
+            successor: self.successor_of(id, now),
         }
     }
 

@@ -55,7 +55,7 @@ impl Queue {
         shares.any(|it| {
             let awaits_index = self.latest_per_key && it.scans_await_index(&self.agenda);
             it.live.is_scanning || (awaits_index && it.live.alone_until <= self.agenda.now)
-        })
+        }) || self.is_scanning_terms()
     }
 
     /// With `latest_per_key`, where the next scan of each partition begins. A filtered queue is never behind.
@@ -75,7 +75,7 @@ impl Queue {
     }
 
     /// A reservation without messages that scans all partitions, or those with messages in flight, and continues
-    /// the index of parked messages.
+    /// the index of parked messages and the scans for terms.
     pub fn reserve_scans(&mut self, only_in_flight: bool, now: u64) -> Option<Reservation> {
         let now = Moment(now);
         if limits::QUEUE_RESERVATIONS <= self.agenda.reservations.len() {
@@ -90,7 +90,8 @@ impl Queue {
             });
         let mut looks = self.scans(slots.collect(), Vec::new());
         looks.extend(self.index_looks(true));
-        self.reservation(looks, 0, now)
+        let scan_targets = self.add_term_scans(&mut looks, !only_in_flight);
+        self.reservation_with(looks, scan_targets, 0, now)
     }
 
     /// The deliveries whose messages were replaced while they were in flight.
@@ -281,6 +282,7 @@ impl PartitionEditor<'_> {
                 to: next.offset,
                 end: found.end,
                 messages: found.messages[..count].to_vec(),
+                terms: Vec::new(),
             }),
         }
     }

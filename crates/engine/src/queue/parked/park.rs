@@ -135,8 +135,9 @@ impl Queue {
         };
         let keys = self.agenda.turns.as_ref().map_or(0, Turns::active_keys);
         let parked: usize = self.shares_with_parked().map(|it| weight(it.1)).sum();
+        let terms = self.terms_weight();
         if let Some(claim) = &mut self.agenda.claim {
-            claim.hold(parked + KEY_WEIGHT * keys + self.agenda.errors.weight());
+            claim.hold(parked + KEY_WEIGHT * keys + terms + self.agenda.errors.weight());
             claim.track(self.agenda.messages);
             // It leaves as much to the others as its keys take.
             self.agenda.budgeted_keys = keys.midpoint(claim.room(false) / KEY_WEIGHT);

@@ -85,6 +85,15 @@ impl<T: Copy + Ord + Default> SortedSet<T> {
         }
     }
 
+    /// The items below `end`, from the last one.
+    pub(crate) fn below(&self, end: T) -> impl Iterator<Item = T> {
+        let chunks = self.chunks.range(..end).rev();
+        chunks.flat_map(move |(_, chunk)| {
+            let count = chunk.partition_point(|item| *item < end);
+            chunk[..count].iter().rev().copied()
+        })
+    }
+
     /// The items from `first` on.
     pub(crate) fn starting_at(&self, first: T) -> impl Iterator<Item = T> {
         let chunks = self.chunks.range(self.bound_of(first)..);

@@ -214,6 +214,7 @@ impl SharePartition {
             }
             done = done.min(*offset);
         }
+        let hidden = self.hide_placeholders(&mut counts, (start, &unseen), wall);
         let seen = unseen.last().map_or(0, |rest| rest.start);
         let gaps = unseen.iter().rev().skip(1);
         let skipped: u64 = gaps.map(|range| range.end - range.start).sum();
@@ -221,6 +222,39 @@ impl SharePartition {
         counts.finished_ahead = seen
             .saturating_sub(done)
             .saturating_sub(skipped + counts.known());
+        counts.unseen = counts.unseen.saturating_sub(hidden);
+        counts.finished_ahead += hidden;
         (done, seen, counts)
+    }
+
+    /// Takes the placeholders of unique names out of the counts, and returns how many of them are `unseen`.
+    fn hide_placeholders(
+        &self,
+        counts: &mut Counts,
+        (start, unseen): (u64, &Ranges),
+        wall: Timestamp,
+    ) -> u64 {
+        let mut hidden = 0;
+        for &offset in self.live.terms.placeholders.range(start..).map(|it| it.0) {
+            let is_due = match self.entry(offset).map(|it| it.stage) {
+                Some(Stage::Kept { at }) => at <= wall,
+                Some(_) => continue,
+                None if unseen.contains(offset) => {
+                    hidden += 1;
+                    continue;
+                }
+                None if self.unseen.contains(offset) => false,
+                None if self.parked.offsets.contains(offset) => {
+                    (self.parked.index.get(offset)).is_some_and(|it| it.due <= wall)
+                }
+                None => continue,
+            };
+            let count = match is_due {
+                true => &mut counts.waiting,
+                false => &mut counts.delayed,
+            };
+            *count = count.saturating_sub(1);
+        }
+        hidden
     }
 }

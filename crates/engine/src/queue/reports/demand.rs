@@ -91,6 +91,8 @@ impl Queue {
         for (&offset, entry) in share.open.iter().chain(share.states.entries()) {
             let due = transition::due(entry, &self.settings, &self.agenda);
             match entry.stage {
+                // It waits for another job, and not for a worker.
+                _ if share.live.terms.holds.contains_key(&offset) => continue,
                 Stage::Kept { at } if wall < at => {
                     if is_ordered && entry.key.is_some() && share.open.contains_key(&offset) {
                         delayed.insert(entry.key);

@@ -56,10 +56,16 @@ impl Queue {
         now: Moment,
         wall: Timestamp,
     ) -> Status {
-        match share.entry(offset) {
+        let status = match share.entry(offset) {
             Some(_) if share.interrupted.contains(&offset) => Status::Ended(Outcome::Cancelled),
             Some(entry) => self.status_of(entry, now, wall),
             None => share.status_without_entry(offset),
+        };
+        match status {
+            Status::Undelivered(_) if share.live.terms.placeholders.contains_key(&offset) => {
+                Status::Ended(Outcome::Replaced)
+            }
+            _ => status,
         }
     }
 

@@ -11,6 +11,7 @@ use crate::queue::jobs::LastErrors;
 use crate::queue::parked::Claim;
 use crate::queue::state::partition::Entry;
 use crate::queue::state::takeover::Checkpoint;
+use crate::queue::terms::{QueueTerms, Replacement, ScanTargets};
 use crate::queue::{Exits, Key, MessageId, Moment, ReadKind, Reservation, Slot, bounds};
 
 /// The volatile part of a queue that spans its partitions. Follows from the durable part, but for
@@ -24,6 +25,8 @@ pub(crate) struct Agenda {
     /// In a fair queue, the snoozed messages whose keys rest, by the end of that rest.
     pub(crate) rests: BTreeMap<(Moment, MessageId), Key>,
     pub(crate) errors: LastErrors,
+    pub(crate) terms: QueueTerms,
+    pub(crate) replacements: Vec<Replacement>,
     /// Messages whose lock or backoff has ended, which the next tick stores.
     pub(crate) lapsed: BTreeSet<MessageId>,
     pub(crate) checkpoint: Checkpoint,
@@ -153,6 +156,8 @@ pub(crate) struct Reserved {
     pub(crate) unread: BTreeSet<usize>,
     /// For the keys whose histories it has looked up, whether one of their messages may be parked.
     pub(crate) may_be_parked: BTreeMap<(Slot, u64), bool>,
+    /// Those that its scans for terms have yet to reach. None if it can lease no unique job.
+    pub(crate) scan_targets: Option<ScanTargets>,
 }
 
 /// A stretch of a partition that a consumer is about to get.
@@ -169,10 +174,11 @@ pub(crate) enum LookKind {
     Tracked,
     /// At unseen messages.
     New,
-    /// As the kinds of [`ReadKind`]. The offsets of `Scan` and `Index` have no end.
+    /// As the kinds of [`ReadKind`]. The offsets of `Scan`, `Index` and `Terms` have no end.
     Scan,
     ShortScan,
     Index,
+    Terms,
 }
 
 impl Look {
@@ -187,6 +193,7 @@ impl Look {
             LookKind::Scan => ReadKind::Scan,
             LookKind::ShortScan => ReadKind::ShortScan(count),
             LookKind::Index => ReadKind::Index,
+            LookKind::Terms => ReadKind::Terms,
         }
     }
 }

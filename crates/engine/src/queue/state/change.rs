@@ -109,7 +109,7 @@ impl Step {
                 | Self::Redriven(_)
                 | Self::Parked
                 | Self::Expired
-                | Self::Ended(Outcome::Replaced | Outcome::Excluded)
+                | Self::Ended(Outcome::Replaced | Outcome::Excluded | Outcome::Expired)
         )
     }
 }

@@ -161,6 +161,7 @@ impl PartitionEditor<'_> {
             let moves_on = has_timer
                 || ready.contains(&offset)
                 || share.live.in_doubt.contains(&offset)
+                || share.live.terms.holds.contains_key(&offset)
                 || !share.is_first_of_key(offset, entry.key)
                 || agenda.behind.contains_key(&(entry.key, slot))
                 || agenda.exhausted.contains(&id)

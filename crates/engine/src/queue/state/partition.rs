@@ -16,6 +16,7 @@ use crate::queue::endings::replay::Replay;
 use crate::queue::filters::stretches::Filtered;
 use crate::queue::jobs::{History, Snoozes};
 use crate::queue::parked::{Notes, Parked, States};
+use crate::queue::terms::PartitionTerms;
 use crate::queue::{Cause, Key, Lapse, Moment, Ranges, Step};
 
 /// One partition as one queue consumes it (KIP-932 calls it a share-partition).
@@ -133,9 +134,16 @@ pub(crate) struct Live {
     pub(crate) ahead: u32,
     /// In a fair queue, from where the log may lack further messages.
     pub(crate) missing_from: Option<u64>,
+    pub(crate) terms: PartitionTerms,
 }
 
 impl Live {
+    /// The ready message whose turn it is.
+    pub(crate) fn next_ready(&mut self) -> Option<u64> {
+        let mut promoted = self.terms.promoted.iter().copied();
+        (promoted.find(|it| self.ready.contains(*it))).or_else(|| self.ready.first())
+    }
+
     pub(crate) fn reserve_if_ready(&mut self, offset: u64) {
         if self.ready.contains(offset) {
             self.ready.reserve(offset);

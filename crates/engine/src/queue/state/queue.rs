@@ -80,6 +80,9 @@ pub struct Queue {
     pub(crate) is_provisional: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) former_config: Option<Box<QueueConfig>>,
+    /// The secret in the hashes of unique names, once it has had a job with terms. From cluster level 10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) name_salt: Option<[u8; 16]>,
     #[serde(skip)]
     pub(crate) agenda: Agenda,
 }
@@ -136,6 +139,7 @@ impl Queue {
             keeps_history: false,
             is_provisional: false,
             former_config: None,
+            name_salt: None,
             agenda: Agenda::default(),
         }
     }
@@ -300,7 +304,8 @@ impl Queue {
             && (self.agenda.has_deliverable()
                 || !self.agenda.fresh.is_empty()
                 || self.has_due_parked(wall)
-                || self.rereads().next().is_some())
+                || self.rereads().next().is_some()
+                || self.awaits_scan())
     }
 
     /// Takes in a change: the fold. One that does not fit the state is passed over.
@@ -415,6 +420,7 @@ impl Queue {
             }
             editor.settle();
         }
+        self.recheck_after(moves);
         let mut steps = moves.iter().flat_map(|it| &it.1).map(|it| &it.0);
         self.is_provisional = self.is_provisional && steps.clone().all(Step::follows_from_log);
         if steps.any(Step::notes_retry) {
@@ -538,6 +544,7 @@ impl Queue {
                 editor.count_unlocked(editor.share.entry(id.offset.0).and_then(|it| it.key));
                 editor.settle();
             }
+            self.recheck_waiters(id.slot, id.offset.0..id.offset.0 + 1);
         }
         while let Some((_, slot)) = pop_if(&mut self.agenda.left_alone, |it| it.0 <= now) {
             self.settle(slot);
@@ -649,6 +656,7 @@ impl Queue {
 
     /// Makes the volatile part anew. Reservations end.
     pub(crate) fn arrange(&mut self) {
+        self.forget_terms();
         if let Some(turns) = &mut self.agenda.turns {
             turns.clear_lanes();
         }
@@ -673,6 +681,8 @@ impl Queue {
             undecided: std::mem::take(&mut self.agenda.undecided),
             claim: self.agenda.claim.take(),
             errors: std::mem::take(&mut self.agenda.errors),
+            terms: std::mem::take(&mut self.agenda.terms).without_holds(),
+            replacements: std::mem::take(&mut self.agenda.replacements),
             lapsed: std::mem::take(&mut self.agenda.lapsed),
             checkpoint: self.agenda.checkpoint,
             resumed_at: self.agenda.resumed_at,

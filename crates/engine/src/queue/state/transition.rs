@@ -50,7 +50,9 @@ impl PartitionEditor<'_> {
             Step::Expired => {
                 self.share
                     .note_unfinished(Outcome::Expired, offsets.clone());
-                self.share.expired += self.finish(offsets, Outcome::Expired);
+                let count = self.finish(offsets, Outcome::Expired);
+                self.share.expired += count;
+                self.agenda.totals.expired += count;
             }
             Step::Parked => self.park(offsets),
             Step::Kept(at, key) => {
@@ -122,6 +124,7 @@ impl PartitionEditor<'_> {
             self.note_lapses(offset..offset + 1, now);
         }
         self.share.history.times.remove(&offset);
+        self.share.live.terms.promoted.remove(&offset);
         self.put(offset, None, |entry| {
             entry.attempt += 1;
             entry.stage = Stage::leased(lock_ms, None, now, now);
@@ -176,11 +179,10 @@ impl PartitionEditor<'_> {
             self.end(offset, outcome);
             count += 1;
         }
-        match outcome {
-            Outcome::Accepted => self.agenda.totals.done += count,
-            Outcome::Expired => self.agenda.totals.expired += count,
-            _ => {}
+        if outcome == Outcome::Accepted {
+            self.agenda.totals.done += count;
         }
+        self.agenda.terms.finished += count;
         count
     }
 
@@ -189,6 +191,7 @@ impl PartitionEditor<'_> {
             return;
         };
         self.agenda.totals.dead += 1;
+        self.agenda.terms.finished += 1;
         self.agenda.count_run(&entry);
         match cause {
             Cause::Rejected(reason) => {
@@ -294,6 +297,7 @@ impl PartitionEditor<'_> {
         self.share.redriven.remove(&offset);
         let live = &mut self.share.live;
         live.replaced_ahead.remove(&offset);
+        live.terms.promoted.remove(&offset);
         live.keys.remove(&(entry.key, offset));
         if let Some(latest) = &mut live.latest
             && latest.get(&entry.key) == Some(&offset)
@@ -356,6 +360,7 @@ impl PartitionEditor<'_> {
     }
 
     pub(crate) fn set_ready(&mut self, offset: u64, entry: Entry, is_ready: bool) {
+        let is_promoted = self.share.live.terms.promoted.contains(&offset);
         let (ready, id) = (&mut self.share.live.ready, self.slot.message(offset));
         if let Some(turns) = &mut self.agenda.turns {
             let (was_ready, was_reserved) = (ready.contains(offset), ready.is_reserved(offset));
@@ -363,9 +368,9 @@ impl PartitionEditor<'_> {
                 turns.on_ready(
                     entry.key,
                     id,
-                    Precedence::of(entry.was_leased(), was_reserved),
+                    Precedence::of(entry.was_leased() || is_promoted, was_reserved),
                 );
-                if entry.keeps_turn() {
+                if entry.keeps_turn() || is_promoted {
                     turns.return_turn(entry.key);
                 }
             } else if !is_ready && (was_ready || was_reserved) {
@@ -378,7 +383,7 @@ impl PartitionEditor<'_> {
         }
     }
 
-    fn detach(&mut self, offset: u64, entry: &Entry) {
+    pub(crate) fn detach(&mut self, offset: u64, entry: &Entry) {
         let id = self.slot.message(offset);
         if let Stage::Kept { at } = entry.stage {
             self.agenda.scheduled.remove(&(at, id));
@@ -398,6 +403,7 @@ impl PartitionEditor<'_> {
         self.set_ready(offset, *entry, false);
         self.share.live.undelayed.remove(&offset);
         self.share.live.in_doubt.remove(&offset);
+        self.drop_hold(offset);
         self.agenda.exhausted.remove(&id);
         self.agenda.lapsed.remove(&id);
     }
@@ -413,6 +419,7 @@ impl PartitionEditor<'_> {
         let Some(&entry) = self.share.open.get(&offset) else {
             return self.share.parked.index.set_due(offset);
         };
+        self.drop_hold(offset);
         let is_first = self.share.is_first_of_key(offset, entry.key);
         if matches!(entry.stage, Stage::Released { .. }) {
             self.agenda.lapsed.insert(id);
@@ -496,11 +503,12 @@ impl PartitionEditor<'_> {
         }
     }
 
-    /// Makes the volatile part anew; `end` stays.
+    /// Makes the volatile part anew; `end` and the terms stay.
     pub(crate) fn arrange(&mut self) {
         self.share.live = Live {
             free: self.share.unseen.clone(),
             end: self.share.live.end,
+            terms: std::mem::take(&mut self.share.live.terms).without_holds(),
             ..Live::default()
         };
         // By offset, so that the earlier messages of each key are there.
@@ -533,7 +541,8 @@ impl PartitionEditor<'_> {
                     .range(look.offsets.clone())
                     .filter(|(_, it)| it.stage.locked_until() <= Some(self.agenda.now));
                 for (offset, entry) in Vec::from_iter(open.map(|(at, entry)| (*at, *entry))) {
-                    if !self.share.live.in_doubt.contains(&offset) {
+                    let live = &self.share.live;
+                    if !live.in_doubt.contains(&offset) && !live.terms.holds.contains_key(&offset) {
                         self.attach(offset, &entry);
                     }
                 }
@@ -544,6 +553,7 @@ impl PartitionEditor<'_> {
             }
             LookKind::Scan | LookKind::ShortScan => self.share.live.looking -= 1,
             LookKind::Index => self.share.live.indexing -= 1,
+            LookKind::Terms => {}
         }
     }
 }

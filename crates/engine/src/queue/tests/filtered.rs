@@ -69,6 +69,7 @@ fn a_delayed_record_that_the_filter_has_yet_to_exclude_holds_back_no_key() {
             to: Offset(2),
             end: Offset(3),
             messages: vec![bed.logs[0].messages[&1]],
+            terms: Vec::new(),
         };
         assert!(bed.acquire(&(reservation, vec![Some(found)])).is_empty());
         skip(&mut bed, 1..3, &[2]);

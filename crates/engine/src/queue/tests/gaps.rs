@@ -14,6 +14,7 @@ fn acquire(bed: &mut Bed, reservation: &Reservation) -> Vec<Lease> {
             messages: rest.by_ref().take(read.max_messages() as usize).collect(),
             to: rest.next().map_or(Offset(log.end), |next| next.offset),
             end: Offset(log.end),
+            terms: Vec::new(),
         })
     });
     let found: Vec<_> = found.collect();

@@ -30,10 +30,12 @@ mod sim;
 mod starts;
 mod statuses;
 mod takeover;
+mod terms;
 mod thresholds;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pilgrimage_core::record::Terms;
 use pilgrimage_core::types::{Shape, Timestamp, TopicName};
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -75,6 +77,7 @@ struct Log {
     end: u64,
     /// What is missing is no message.
     messages: BTreeMap<u64, Candidate>,
+    terms: BTreeMap<u64, Terms>,
 }
 
 impl Log {
@@ -99,6 +102,7 @@ impl Log {
     fn trim(&mut self, start: u64) {
         self.start = start;
         self.messages = self.messages.split_off(&start);
+        self.terms = self.terms.split_off(&start);
     }
 
     /// As many messages as the read has offsets, from there on or from the beginning of the log.
@@ -107,14 +111,15 @@ impl Log {
         let to = from
             .saturating_add(read.max_messages().into())
             .min(self.end);
+        let is_read =
+            |offset: &u64| read.kind != ReadKind::Terms || self.terms.contains_key(offset);
+        let messages = self.messages.range(from..to).filter(|it| is_read(it.0));
+        let terms = self.terms.range(from..to);
         Found {
             to: Offset(to),
             end: Offset(self.end),
-            messages: self
-                .messages
-                .range(from..to)
-                .map(|(_, message)| *message)
-                .collect(),
+            messages: messages.map(|(_, message)| *message).collect(),
+            terms: terms.map(|(offset, it)| (Offset(*offset), *it)).collect(),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use pilgrimage_api::v1::{JobFilter, MessageState};
 use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicName};
-use pilgrimage_engine::queue::Phase;
+use pilgrimage_engine::queue::{Outcome, Phase, Status};
 
 /// The phases in which the jobs that pass these filters may be.
 pub(super) fn phases_of(filters: &[JobFilter]) -> Vec<Phase> {
@@ -16,7 +16,7 @@ pub(super) fn phases_of(filters: &[JobFilter]) -> Vec<Phase> {
         (Phase::Done, &[F::Done]),
         (Phase::Dead, &[F::Dead]),
         (Phase::Cancelled, &[F::Cancelled]),
-        (Phase::OtherEnding, &[]),
+        (Phase::OtherEnding, &[F::Expired]),
     ];
     let is_wanted = |own: &[F]| filters.iter().any(|it| *it == F::All || own.contains(it));
     phases
@@ -24,6 +24,12 @@ pub(super) fn phases_of(filters: &[JobFilter]) -> Vec<Phase> {
         .filter(|it| is_wanted(it.1))
         .map(|it| it.0)
         .collect()
+}
+
+/// Whether a job that is in one of those phases may pass the filters. Expired jobs share theirs with others.
+pub(super) fn may_pass(filters: &[JobFilter], status: Status) -> bool {
+    !matches!(status, Status::Ended(Outcome::Replaced | Outcome::Skipped))
+        || filters.contains(&JobFilter::All)
 }
 
 /// Whether a job that is in one of those phases and due then passes the filters.
@@ -51,7 +57,7 @@ pub(super) fn is_listed_at_last(filters: &[JobFilter], state: MessageState) -> b
     let own = match state {
         MessageState::Done => JobFilter::Done,
         MessageState::Dead => JobFilter::Dead,
-        MessageState::Unknown => JobFilter::All,
+        MessageState::Unknown | MessageState::Replaced => JobFilter::All,
         _ => return true,
     };
     filters.contains(&own) || filters.contains(&JobFilter::All)

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::Instant;
 
-use self::merge::{Candidate, Cursor, Merge, is_listed_at_last, passes, phases_of};
+use self::merge::{Candidate, Cursor, Merge, is_listed_at_last, may_pass, passes, phases_of};
 use super::description::origin_of;
 use super::watchers::{JobUpdate, PolledStatus};
 use super::{FollowedJob, JobError, Jobs, Origin, results_topic, state};
@@ -29,7 +29,7 @@ use pilgrimage_node::node::Topic;
 
 /// A page ends after this time, or these bytes of users' data.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
-const PAGE_BYTES: usize = 1024 * 1024;
+pub(super) const PAGE_BYTES: usize = 1024 * 1024;
 /// The partitions that are searched at once.
 const CONCURRENT_READS: usize = 4;
 
@@ -66,9 +66,10 @@ struct Listing<'a> {
     topics: BTreeMap<TopicName, SearchedTopic>,
 }
 
-fn bytes_of(job: &Job) -> usize {
+pub(super) fn bytes_of(job: &Job) -> usize {
     let texts = [
         &job.task,
+        &job.unique,
         &job.key,
         &job.key_base64,
         &job.last_error,
@@ -91,6 +92,8 @@ impl Jobs {
         settings: &Settings,
         query: JobQuery,
     ) -> Result<JobList, JobError> {
+        // The list is still useful if it shows a job that a newer one is about to replace.
+        let _ = (self.queues.message_reader.apply_replacements(queue, false)).await;
         let (mut topics, mut shapes) = (BTreeMap::new(), Vec::new());
         for name in &settings.topics {
             let Some(topic) = self
@@ -157,7 +160,7 @@ impl Listing<'_> {
         };
         let may_be_dead = (status == Status::Forgotten).then_some(Phase::Dead);
         let mut phases = status.phase().into_iter().chain(may_be_dead);
-        phases.find(|it| self.phases.contains(it))
+        phases.find(|it| self.phases.contains(it) && may_pass(&self.query.states, status))
     }
 
     async fn choose(&self, merge: &mut Merge) -> Result<Vec<(usize, Candidate)>, JobError> {

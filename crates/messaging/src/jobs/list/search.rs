@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::Listing;
-use super::merge::{Candidate, Cursor, passes};
+use super::merge::{Candidate, Cursor, may_pass, passes};
 use crate::jobs::requests::FindJobs;
 use crate::jobs::{JobError, Origin};
 use crate::read::keys::all::SearchBounds;
@@ -125,6 +125,7 @@ impl Listing<'_> {
         self.add_forgotten_deaths(cursor, start..before, &mut found)
             .await?;
         found.jobs.retain(|(offset, _)| start <= *offset);
+        found.jobs.retain(|it| may_pass(&self.query.states, it.1));
         cursor.before = Some(if start < found.before {
             found.before
         } else {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::outbox::{self, Lane};
-use pilgrimage_node::coordinator::{Context, Transaction, TransactionAppend};
+use pilgrimage_node::coordinator::{Context, Parent, Transaction, TransactionAppend};
 
 /// The oldest transactions of a lane, which are copied together.
 #[derive(Default)]
@@ -22,6 +22,14 @@ impl Portion {
         let appends = Vec::from_iter(self.transactions.iter().flat_map(|it| &it.1.appends));
         let runs = appends.chunk_by(|a, b| (a.topic, a.partition) == (b.topic, b.partition));
         runs.map(<[_]>::to_vec).collect()
+    }
+
+    /// If one of its batches is a spawn, the key and the id of that transaction, and the job that has spawned.
+    pub(crate) fn parent_of(&self, append: &TransactionAppend) -> Option<(u128, u128, &Parent)> {
+        self.transactions.iter().find_map(|(key, it)| {
+            let parent = it.parent.as_deref()?;
+            std::ptr::eq(it.appends.first()?, append).then_some((*key, it.id, parent))
+        })
     }
 
     /// The request that removes it from the outbox, once all its batches are appended.

@@ -6,6 +6,7 @@
 pub(crate) mod copies;
 pub(crate) mod outbox;
 pub(crate) mod records;
+pub(crate) mod successors;
 #[cfg(test)]
 mod tests;
 
@@ -150,7 +151,13 @@ impl StoreResults {
         let stored = all().filter(|it| *it.1 == ResultOutcome::Stored);
         let stored = Vec::from_iter(stored.map(|it| (it.0, queue.started_at(it.0.token))));
         // Before any job is accepted, because this can fail.
-        let batches = (self.to.batches(&stored, wall))
+        let records = stored.iter().map(|(result, started)| {
+            let mut record = result.record();
+            add_origin(&mut record, &result.key, *started);
+            add_error(&mut record, result.error.as_deref());
+            (result.partition, record)
+        });
+        let batches = (self.to.batches(records, wall))
             .ok_or_else(|| Lost::Unknown("the results exceed the size of a batch".into()))?;
 
         // Lost tokens too, because that frees the slot of a cancelled job.
@@ -159,7 +166,7 @@ impl StoreResults {
         let (answers, changes) = queue.complete(&accepts, now, wall);
         keep(context, self.queue.clone(), changes, false);
         for (id, append) in batches {
-            outbox::push(context, id, append);
+            outbox::push(context, id, append, None);
         }
         if !stored.is_empty() {
             let announced = stored.iter().map(|(it, started)| AnnouncedResult {
@@ -185,33 +192,31 @@ impl StoreResults {
 }
 
 impl Destination {
-    /// One batch for each partition, with the id of the transaction that it is the only part of.
+    /// A builder for about so many bytes, with the id of the transaction that its batch is the only part of.
+    pub(crate) fn builder(&self, bytes: usize, now: Timestamp) -> (u128, BatchBuilder) {
+        let id = Uuid::new_v4().as_u128();
+        let extension = Extension {
+            sent: None,
+            key: Some(Key {
+                hash: id.to_le_bytes(),
+                fingerprint: self.fingerprint,
+                arrived: now,
+            }),
+            part: Some(self.coordinator),
+        };
+        (id, BatchBuilder::marked(bytes, extension))
+    }
+
+    /// One batch for each partition, with the id of its transaction.
     fn batches(
         &self,
-        results: &[(&NewResult, Option<Timestamp>)],
+        records: impl Iterator<Item = (Partition, Record)>,
         now: Timestamp,
     ) -> Option<Vec<(u128, TransactionAppend)>> {
         let mut builders = BTreeMap::new();
-        for (result, started) in results {
-            let (_, builder) = builders.entry(result.partition).or_insert_with(|| {
-                let id = Uuid::new_v4().as_u128();
-                let extension = Extension {
-                    sent: None,
-                    key: Some(Key {
-                        hash: id.to_le_bytes(),
-                        fingerprint: self.fingerprint,
-                        arrived: now,
-                    }),
-                    part: Some(self.coordinator),
-                };
-                (
-                    id,
-                    BatchBuilder::marked(RECORD_BYTES + result.value.len(), extension),
-                )
-            });
-            let mut record = result.record();
-            add_origin(&mut record, &result.key, *started);
-            add_error(&mut record, result.error.as_deref());
+        for (partition, record) in records {
+            let (_, builder) = (builders.entry(partition))
+                .or_insert_with(|| self.builder(RECORD_BYTES + record.size(), now));
             builder.push(&record, now);
         }
         let codec = match self.compresses {

@@ -9,9 +9,10 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::coordinators::coordinator_request;
-use pilgrimage_core::types::{Partition, TopicId};
+use pilgrimage_core::types::{GroupName, Partition, TopicId};
+use pilgrimage_engine::queue::Token;
 use pilgrimage_node::coordinator::{
-    Context, Subject, SubjectState, Transaction, TransactionAppend,
+    Context, Parent, Subject, SubjectState, Transaction, TransactionAppend,
 };
 
 /// The keys of the outbox: 32 bits of the topic's id, 16 of the partition, and a sequence number. No hash is that small.
@@ -47,7 +48,7 @@ pub(crate) fn bytes_of(transaction: &Transaction) -> usize {
 
 /// Whether it takes so many bytes for these partitions now. They fill at most half of what the others leave, and are
 /// never refused if they have nothing here.
-pub(super) fn has_room(
+pub(crate) fn has_room(
     context: &Context<'_>,
     (topic, partitions): (TopicId, impl Iterator<Item = Partition>),
     bytes: usize,
@@ -69,8 +70,25 @@ pub(super) fn has_room(
     own == 0 || all + own + bytes <= size
 }
 
+/// The deliveries of a queue whose children are not appended yet.
+pub(crate) fn parents<'a>(
+    context: &'a Context<'_>,
+    queue: &'a GroupName,
+) -> impl Iterator<Item = Token> {
+    let all = context.unfinished_in(KEYS);
+    let parents = all.filter_map(|(_, it)| it.parent.as_deref());
+    parents
+        .filter(move |it| it.queue == *queue)
+        .map(|it| it.token)
+}
+
 /// Adds the transaction with this id, which appends one batch.
-pub(super) fn push(context: &mut Context<'_>, id: u128, append: TransactionAppend) {
+pub(crate) fn push(
+    context: &mut Context<'_>,
+    id: u128,
+    append: TransactionAppend,
+    parent: Option<Parent>,
+) {
     let keys = Lane::of(append.topic, append.partition).keys();
     let last = context
         .unfinished_in(keys.clone())
@@ -86,14 +104,20 @@ pub(super) fn push(context: &mut Context<'_>, id: u128, append: TransactionAppen
         appends: vec![append],
         holds: None,
         appended: Vec::new(),
+        parent: parent.map(Box::new),
     };
     let subject = Subject::Transaction(last.map_or(keys.start, |it| it + 1));
     context.put(subject, SubjectState::Transaction(transaction));
 }
 
-/// Forgets a transaction that is copied. Its key may have gone to a later one.
+/// Whether it has this transaction. The key of one that is copied may have gone to a later one.
+pub(crate) fn contains(context: &Context<'_>, key: u128, id: u128) -> bool {
+    (context.unfinished_in(key..key + 1)).any(|(_, it)| it.id == id)
+}
+
+/// Forgets a transaction that is copied.
 pub(crate) fn remove(context: &mut Context<'_>, key: u128, id: u128) {
-    if (context.unfinished_in(key..key + 1)).any(|(_, it)| it.id == id) {
+    if contains(context, key, id) {
         context.remove(Subject::Transaction(key));
     }
 }

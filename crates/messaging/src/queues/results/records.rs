@@ -20,7 +20,7 @@ const STARTED: &str = "job-started";
 /// From cluster level 10, why a job is done without a result. The record's value is then null.
 const ERROR: &str = "job-result-error";
 
-fn header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
+pub(super) fn header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
     str::from_utf8(&record.headers.iter().find(|it| it.0 == name)?.1).ok()
 }
 

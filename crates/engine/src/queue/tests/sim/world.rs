@@ -428,7 +428,7 @@ impl World {
             match read.kind {
                 ReadKind::Index => self.history.saw("rebuilt the index"),
                 ReadKind::ShortScan(_) => self.history.saw("scanned briefly"),
-                ReadKind::Messages(_) | ReadKind::Scan => {}
+                ReadKind::Messages(_) | ReadKind::Scan | ReadKind::Terms => {}
             }
             found.push((!self.rng.percent(3)).then_some(result));
         }

@@ -239,7 +239,13 @@ impl Worker {
                 kind: CandidateKind::Message(None),
             });
             let (to, messages) = (Offset(to), messages.collect());
-            Some(Found { to, end, messages })
+            let terms = Vec::new();
+            Some(Found {
+                to,
+                end,
+                messages,
+                terms,
+            })
         };
         let take = Take {
             found: reservation.reads.iter().map(read).collect(),
