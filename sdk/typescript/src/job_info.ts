@@ -30,7 +30,7 @@ interface JobDetails {
   priority?: Priority | undefined;
   /** When it expires unless it has begun. */
   expiresAt?: number | undefined;
-  /** The id of the job that has replaced it, or of its `then`. Except in lists, the state and the result are that job's. */
+  /** The id of the job that has replaced it, or of its `then`. Except in lists, the task, the state and the result are that job's. */
   successor?: string | undefined;
   /** The id of the job that has spawned it. */
   parent?: string | undefined;
@@ -75,7 +75,7 @@ export function errorOf(job: JobInfo): string | undefined {
 }
 
 /** The details are enumerable only on request, because older programs compare whole jobs, or send them to browsers. */
-export function jobInfo<Result, Progress>(job: wire.Job & Pick<JobDetails, "unique" | "priority" | "successor" | "parent" | "children"> & { expires_at?: number }, enumerable = false): JobInfo<Result, Progress> {
+export function jobInfo<Result, Progress>(job: wire.Job & Pick<JobDetails, "priority">, enumerable = false): JobInfo<Result, Progress> {
   const info = {
     id: job.id,
     key: keyOf(job),

@@ -61,8 +61,8 @@ export class TaskHandle<Result = unknown> {
   }
 
   #own<Job extends JobInfo>(job: Job): Job {
-    // The node cannot name the task once retention has deleted the job's record.
-    if ((job.task ?? this.#task) === this.#task) return job;
+    // The node cannot name the task once retention has deleted the job's record, and for a parent it names that of its `then`.
+    if ((job.task ?? this.#task) === this.#task || (job.successor && job.parent)) return job;
     throw jobNotFound(`the job ${this.id} is not one of the task ${this.#task}`);
   }
 

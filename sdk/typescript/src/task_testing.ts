@@ -224,8 +224,7 @@ export class TestJobs {
 
   #followedInfo(entry: Entry, withInput = false): JobInfo {
     const last = this.#ledger.follow(entry);
-    const { id, task, parent } = entry.job;
-    return { ...this.#info(last, withInput), ...(last !== entry && { id, task, parent, successor: last.job.id }) };
+    return { ...this.#info(last, withInput), ...(last !== entry && { id: entry.job.id, successor: last.job.id }) };
   }
 
   /** Code that waits for a result would otherwise wait in vain, because a test has no worker. */
