@@ -12,18 +12,20 @@ describe("the bound on a client's requests", () => {
 
   const newClient = (url, options) => new Client(url, { timeout: "2m", retryFor: "2m", ...options });
 
-  /** A proxy that holds the submits back until `release` is called. */
+  /** A proxy that holds the submits of pages back until `release` is called. */
   async function holdingSubmits(t) {
     let release;
     const released = new Promise((resolve) => (release = resolve));
-    const through = await proxy(t, node, ({ route, forward }) => (route === "jobs" ? released.then(forward) : forward()));
-    return { ...through, release, submits: () => through.seen.filter(({ route }) => route === "jobs") };
+    const isHeld = ({ headers }) => headers["idempotency-key"]?.startsWith("page-");
+    const through = await proxy(t, node, (request) => (isHeld(request) ? released.then(request.forward) : request.forward()));
+    return { ...through, release, submits: () => through.seen.filter(isHeld) };
   }
 
   test("a burst waits in line, and holds up no worker", async (t) => {
     const [{ url, seen, submits, release }, direct, stop] = [await holdingSubmits(t), newClient(node.url), new AbortController()];
     const client = newClient(url);
-    await direct.jobs("burst").submit("creates the queue");
+    // From now on, the responses to submits also follow their jobs, which keeps their connections open.
+    await client.jobs("burst").get(await client.jobs("burst").submit("first"), { wait: 1 });
     let reason;
     const working = client.jobs("beside").work((job) => (reason = untilStopped(job).then(() => job.stopReason)), { lock: "10m", signal: stop.signal });
     await until("the worker", () => seen.some(({ route }) => route === "acquire"));
@@ -41,6 +43,7 @@ describe("the bound on a client's requests", () => {
     await until("the handler", () => reason !== undefined);
     await direct.jobs("beside").cancel(id);
     assert.deepEqual([await reason, submits().length], ["cancelled", 100]);
+    assert.ok(submits().filter(({ query }) => query.wait).length <= 64);
 
     release();
     assert.equal(new Set(await ids).size, 300);
