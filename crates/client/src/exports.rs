@@ -9,10 +9,10 @@ pub mod api {
 pub mod record {
     pub use pilgrimage_core::record::{
         Assignment, Batch, BatchBuilder, BatchError, Codec, DELIVER_AFTER, DELIVER_AT, Extension,
-        Fingerprint, Format, HEADER_LEN, Header, HeaderError, InvalidRecord, Key, MAGIC,
-        MAX_TIMESTAMP, Mark, PartOf, Producer, Record, RecordRef, Records, Sent, StoredRecord,
-        assign, flags, hash_key, is_marked, murmur2, partition_for_key, split_batches,
-        well_formed_json,
+        Fingerprint, Format, HEADER_LEN, Header, HeaderError, InvalidRecord, JOB_EXPIRES,
+        JOB_MAX_DELAY, JOB_PARENT, JOB_UNIQUE, Key, MAGIC, MAX_TIMESTAMP, Mark, PartOf, Producer,
+        Record, RecordRef, Records, Sent, StoredRecord, assign, flags, hash_key, is_marked,
+        murmur2, partition_for_key, split_batches, well_formed_json,
     };
 
     /// Encryption of values in the producer with AES-256-GCM, so that nodes see only ciphertext.

@@ -125,6 +125,7 @@ impl Client {
             topic: topic.clone(),
             partition: options.partition,
             queue: None,
+            priority: None,
         });
         lane.write(publish).await
     }

@@ -1,11 +1,11 @@
-//! The `job list` command.
+//! The `job list` and `job children` commands.
 
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
 
 use clap::Args;
-use pilgrimage::api::v1::JobFilter;
-use pilgrimage::client::{Client, ListJobs};
+use pilgrimage::api::v1::{JobFilter, JobId};
+use pilgrimage::client::{Client, Jobs, ListJobs};
 use pilgrimage::types::GroupName;
 use pilgrimage_core::types::limits;
 
@@ -18,7 +18,7 @@ use crate::output::{self, Output};
 pub(super) struct List {
     /// The queue's name.
     queue: GroupName,
-    /// Only jobs in these states: all, waiting, delayed, running, retrying, done, dead, cancelled.
+    /// Only jobs in these states: all, waiting, delayed, running, retrying, done, dead, cancelled, expired.
     #[arg(long, value_delimiter = ',')]
     state: Vec<JobFilter>,
     /// Only jobs with this key.
@@ -65,4 +65,22 @@ pub(super) async fn run(client: &Client, args: List, output: Output) -> Result<(
         output::remark(&format!("for older jobs, add --page-token {token}"));
     }
     Ok(())
+}
+
+pub(super) async fn children(jobs: &Jobs, parent: &JobId, output: Output) -> Result<(), Failure> {
+    let (mut found, mut token) = (Vec::new(), None);
+    loop {
+        let page = jobs
+            .children(parent, limits::PAGE_MAX, token.as_deref())
+            .await?;
+        match output {
+            // Lines need no memory for the earlier pages.
+            Output::Ndjson => output.many(&page.jobs, String::new)?,
+            _ => found.extend(page.jobs),
+        }
+        token = page.next_page_token;
+        if token.is_none() {
+            return output.many(&found, || tables::children(&found));
+        }
+    }
 }

@@ -10,7 +10,9 @@ use clap::{Args, Subcommand, ValueEnum};
 use pilgrimage::api::v1::{Job, JobId, MessageState};
 use pilgrimage::client::{Client, Idempotency, JobEvent, Jobs, Publish};
 use pilgrimage::types::{GroupName, TopicName};
-use pilgrimage_core::record::{InvalidTaskName, TASK, task_name};
+use pilgrimage_core::record::{
+    DELIVER_AFTER, InvalidTaskName, JOB_EXPIRES, JOB_MAX_DELAY, JOB_UNIQUE, TASK, task_name,
+};
 use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -22,7 +24,7 @@ use crate::input;
 use crate::output::{self, Output};
 
 const EXIT_CODES: &str = "\
-The exit code of `get` and of `submit --wait` is the job's state: 0 done, 7 dead or otherwise ended without
+The exit code of `get` and of `submit --wait` is the job's state: 0 done, 7 dead or otherwise ended without \
 success, 8 cancelled, 9 not ended yet.";
 
 /// Submit, await, list, cancel and retry the jobs of a queue.
@@ -60,7 +62,14 @@ enum Action {
     },
     /// List the jobs of a queue, the newest first.
     List(list::List),
-    /// Submit a dead or cancelled job again, and print the new job's id. The exit code is 4 in any other state.
+    /// List all children that a job has spawned, with their outcomes.
+    Children {
+        /// The queue's name.
+        queue: GroupName,
+        /// The parent's id, as `submit` prints it.
+        id: JobId,
+    },
+    /// Submit a dead, cancelled or expired job again, and print the new job's id. The exit code is 4 in any other state.
     Retry {
         /// The queue's name.
         queue: GroupName,
@@ -95,6 +104,18 @@ struct Submit {
     /// One of the queue's topics, such as an urgent one. Default: the topic with the queue's name.
     #[arg(long, short)]
     topic: Option<TopicName>,
+    /// Replace the waiting job of this name, and do not run while another job of this name runs.
+    #[arg(long, value_name = "NAME", allow_negative_numbers = true)]
+    unique: Option<String>,
+    /// Run the job no sooner than this: 30s, 5m. With --unique, each submit postpones it.
+    #[arg(long, value_name = "DURATION", value_parser = input::span_ms)]
+    delay: Option<u64>,
+    /// With --unique, later submits postpone the job by at most this long after the first.
+    #[arg(long, value_name = "DURATION", value_parser = input::span_ms, requires = "unique")]
+    max_delay: Option<u64>,
+    /// End the job as expired if it has not begun this long after it was due.
+    #[arg(long, value_name = "DURATION", value_parser = input::span_ms)]
+    expires: Option<u64>,
     /// Wait until the job has ended, or at most this long: 30s, 5m.
     #[arg(long, short, value_name = "DURATION", value_parser = input::span)]
     wait: Option<Option<Duration>>,
@@ -144,12 +165,13 @@ pub(crate) async fn run(args: JobArgs, target: &Target, output: Output) -> Resul
             }
             if let Some(wait) = wait.filter(|_| job.state.is_unfinished()) {
                 let later = jobs.wait(&id, wait.unwrap_or(Duration::MAX)).await?;
-                job = with_input_of(job, later);
+                job = with_input(&jobs, job, later).await?;
             }
             output.one(&job, || describe(&job, details))?;
             end_with(&job, String::new())
         }
         Action::List(args) => list::run(&client, args, output).await,
+        Action::Children { queue, id } => list::children(&client.jobs(&queue), &id, output).await,
         Action::Retry { queue, id } => {
             let job = client.jobs(&queue).retry(&id).await?;
             output.one(&job, || job.id.to_string())
@@ -175,9 +197,13 @@ async fn get(jobs: &Jobs, id: &JobId) -> Result<Job, Failure> {
 }
 
 /// Waits and streams return a job without its input.
-fn with_input_of(earlier: Job, mut job: Job) -> Job {
+async fn with_input(jobs: &Jobs, mut earlier: Job, mut job: Job) -> Result<Job, Failure> {
+    // A successor has an input of its own.
+    if earlier.successor != job.successor {
+        earlier = get(jobs, &job.id).await?;
+    }
     (job.input, job.input_base64) = (earlier.input, earlier.input_base64);
-    job
+    Ok(job)
 }
 
 async fn submit(client: &Client, args: Submit, output: Output) -> Result<(), Failure> {
@@ -189,7 +215,16 @@ async fn submit(client: &Client, args: Submit, output: Output) -> Result<(), Fai
     });
     let mut record = Publish::new(value.clone());
     record.key = args.key;
-    record.headers.extend(args.task.map(|it| (TASK.into(), it)));
+    let span = |ms: Option<u64>| ms.map(|ms| format!("{ms}ms"));
+    for (name, text) in [
+        (TASK, args.task),
+        (JOB_UNIQUE, args.unique),
+        (DELIVER_AFTER, span(args.delay)),
+        (JOB_MAX_DELAY, span(args.max_delay)),
+        (JOB_EXPIRES, span(args.expires)),
+    ] {
+        record.headers.extend(text.map(|it| (name.into(), it)));
+    }
     match (format, serde_json::from_str::<&RawValue>(&value)) {
         (Format::Json, Ok(_)) => record.content_type = Some("application/json".into()),
         (Format::Json, Err(error)) => {
@@ -259,7 +294,7 @@ async fn print_events(
             JobEvent::Retrying { attempt, due, .. } => print(Event::Retrying { attempt, due })?,
             JobEvent::Resumed { attempt, .. } => print(Event::Resumed { attempt })?,
             JobEvent::End(ended) => {
-                let job = with_input_of(job, *ended);
+                let job = with_input(jobs, job, *ended).await?;
                 print(Event::End { job: &job })?;
                 return end_with(&job, String::new());
             }

@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 use crate::output;
 use crate::output::printer::{escape, shown};
 
-/// The most characters of an input or an error in a row.
+/// The most characters of an input, a result or an error in a row.
 const CELL_CHARS: usize = 60;
 
 pub(super) fn state(job: &Job) -> String {
@@ -45,13 +45,21 @@ fn input(job: &Job) -> Option<String> {
 }
 
 pub(super) fn describe(job: &Job, details: bool) -> String {
+    let children = job
+        .children
+        .map(|it| format!("{} of {} ended", it.ended, it.total));
     let fields = [
         ("Job", Some(job.id.to_string())),
         ("Task", job.task.as_deref().map(escaped)),
         ("Key", key(job)),
+        ("Unique", job.unique.as_deref().map(escaped)),
+        ("Parent", job.parent.as_ref().map(ToString::to_string)),
+        ("Successor", job.successor.as_ref().map(ToString::to_string)),
         ("State", Some(state(job))),
+        ("Children", children),
         ("Attempt", job.attempt.map(|it| it.to_string())),
         ("Due", job.due.map(output::time)),
+        ("Expires", job.expires_at.map(output::time)),
         ("Last error", job.last_error.as_deref().map(safe)),
         ("Progress", job.progress.as_deref().map(one_line)),
         ("Result", job.result.as_deref().map(one_line)),
@@ -90,36 +98,49 @@ fn present(fields: impl IntoIterator<Item = (&'static str, Option<String>)>) -> 
     output::fields(&Vec::from_iter(present))
 }
 
-/// Each job on one line.
 pub(super) fn list(jobs: &[Job]) -> String {
-    let has_tasks = jobs.iter().any(|it| it.task.is_some());
-    let rows = jobs.iter().map(|job| {
-        let cells = [
-            Some(job.id.to_string()),
-            Some(state(job)),
-            job.attempt.map(|it| it.to_string()),
+    let headings = ["SUBMITTED", "DUE OR ENDED", "KEY", "INPUT", "LAST ERROR"];
+    table(jobs, headings, |job| {
+        [
             job.submitted_at.map(output::time),
             job.due.or(job.ended_at).map(output::time),
             key(job).as_deref().map(escaped),
             input(job).as_deref().map(cell),
             job.last_error.as_deref().map(cell),
-        ];
-        let mut cells = Vec::from(cells.map(Option::unwrap_or_default));
+        ]
+    })
+}
+
+/// Children share their key and the time of their submit.
+pub(super) fn children(jobs: &[Job]) -> String {
+    table(jobs, ["INPUT", "RESULT", "ERROR"], |job| {
+        let error = job.result_error.as_ref().or(job.last_error.as_ref());
+        [
+            input(job).as_deref().map(cell),
+            job.result.as_deref().map(|it| cell(&one_line(it))),
+            error.map(|it| cell(it)),
+        ]
+    })
+}
+
+/// Each job on one line, which ends with these columns.
+fn table<const N: usize>(
+    jobs: &[Job],
+    last_headings: [&str; N],
+    last_cells: impl Fn(&Job) -> [Option<String>; N],
+) -> String {
+    let has_tasks = jobs.iter().any(|it| it.task.is_some());
+    let rows = jobs.iter().map(|job| {
+        let attempt = job.attempt.map(|it| it.to_string()).unwrap_or_default();
+        let mut cells = vec![job.id.to_string(), state(job), attempt];
+        cells.extend(last_cells(job).map(Option::unwrap_or_default));
         if has_tasks {
             cells.insert(1, job.task.as_deref().map(escaped).unwrap_or_default());
         }
         cells
     });
-    let mut headings = vec![
-        "JOB",
-        "STATE",
-        "ATTEMPT>",
-        "SUBMITTED",
-        "DUE OR ENDED",
-        "KEY",
-        "INPUT",
-        "LAST ERROR",
-    ];
+    let mut headings = vec!["JOB", "STATE", "ATTEMPT>"];
+    headings.extend(last_headings);
     if has_tasks {
         headings.insert(1, "TASK");
     }

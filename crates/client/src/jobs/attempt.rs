@@ -19,7 +19,7 @@ use super::{JobOutcome, JobWorker, Jobs, RunningJob, StopReason, progress};
 use crate::acknowledgements::{Acknowledgements, STACK_BYTES, shortened};
 use crate::worker::EXCHANGE_LOCK_MIN;
 use crate::{ClientError, unexpected};
-use pilgrimage_api::v1::{JobCompletion, JobId};
+use pilgrimage_api::v1::{JobCompletion, JobId, SpawnedJob};
 use pilgrimage_core::tasks::{Panics, Verdict, retry_while_locked, under_lock};
 use pilgrimage_core::types::{Code, limits};
 
@@ -44,7 +44,7 @@ enum Ending {
         value: Box<RawValue>,
         has_progress: bool,
     },
-    /// The stored result has accepted the job.
+    /// The stored result or spawn has accepted the job.
     Stored,
     Handled(Verdict),
     Failed {
@@ -298,7 +298,7 @@ impl<'a> Attempt<'a> {
         reporter.finish();
         let has_succeeded = matches!(
             handled,
-            Ok(JobOutcome::Done(_) | JobOutcome::DoneWithoutResult(_))
+            Ok(JobOutcome::Done(_) | JobOutcome::DoneWithoutResult(_) | JobOutcome::Spawn { .. })
         );
         let has_progress = match reporting.await {
             Ok(has_progress) => has_progress,
@@ -319,6 +319,9 @@ impl<'a> Attempt<'a> {
                 }
             }
             Ok(JobOutcome::DoneWithoutResult(reason)) => self.store_error(reason).await,
+            Ok(JobOutcome::Spawn { children, then }) => {
+                Box::pin(self.spawn(&children, &then)).await
+            }
             Ok(JobOutcome::Snooze { delay, whole_key }) => Ending::Snoozed { delay, whole_key },
             Ok(JobOutcome::Retry(delay)) => Ending::Handled(Verdict::Release(delay)),
             Ok(JobOutcome::Reject(reason)) => Ending::Handled(Verdict::Reject(reason)),
@@ -397,19 +400,49 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Retries for the client's patience, and then for as long as the lock is renewed, unless the worker must end.
     async fn finish(&self, result: Result<Box<RawValue>, String>) -> Result<(), ClientError> {
+        let finish = || {
+            self.worker
+                .jobs
+                .finish(&self.id, &self.token, result.clone())
+        };
+        self.persist("result", finish).await
+    }
+
+    /// Unlike a result, children are the job's work, so it is not done without them.
+    async fn spawn(&self, children: &[SpawnedJob], then: &SpawnedJob) -> Ending {
+        let spawn = || {
+            self.worker
+                .jobs
+                .spawn(&self.id, &self.token, children, then)
+        };
+        let Err(error) = self.persist("children", spawn).await else {
+            return Ending::Stored;
+        };
+        if error.code() == Some(Code::LockLost) {
+            LOST
+        } else if is_outage(&error) || matches!(error, ClientError::Timeout { .. }) {
+            INTERRUPTED
+        } else {
+            Ending::Handled(Verdict::Reject(reason("children", &error)))
+        }
+    }
+
+    /// Retries for the client's patience, and then for as long as the lock is renewed, unless the worker must end.
+    async fn persist<F>(&self, what: &str, send: impl Fn() -> F) -> Result<(), ClientError>
+    where
+        F: Future<Output = Result<(), ClientError>>,
+    {
         let (jobs, began) = (&self.worker.jobs, Instant::now());
         let goes_on = |error: &ClientError| {
             is_outage(error)
                 && (!self.lost.is_cancelled() || began.elapsed() < jobs.client.options.patience)
         };
-        let finish = || jobs.finish(&self.id, &self.token, result.clone());
         let longest = Duration::from_millis(limits::QUEUE_DELAY_MS_MAX);
         tokio::select! {
-            finished = retry_while_locked(longest, goes_on, finish) => finished,
+            finished = retry_while_locked(longest, goes_on, send) => finished,
             () = self.shutdown.grace_over.cancelled().then(|()| sleep(LAST_RETRIES)) => {
-                let what = format!("store the result of job {}", self.id);
+                let what = format!("store the {what} of job {}", self.id);
                 Err(ClientError::Timeout { what, after: began.elapsed() })
             }
         }

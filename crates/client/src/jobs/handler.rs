@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::progress::Reporter;
 use crate::ClientError;
-use pilgrimage_api::v1::{JobId, Message};
+use pilgrimage_api::v1::{JobId, Message, SpawnedJob};
 
 /// What a handler has made of its job.
 #[derive(Debug, Clone)]
@@ -29,6 +29,13 @@ pub enum JobOutcome {
         delay: Duration,
         /// Whether the other jobs of its key wait too. That needs a fair queue.
         whole_key: bool,
+    },
+    /// The job goes on in other jobs, as with [`Jobs::spawn`](super::Jobs::spawn). It is rejected if the node refuses them.
+    Spawn {
+        /// Up to 100,000 jobs.
+        children: Vec<SpawnedJob>,
+        /// The job that runs once they have all ended. Its result counts as this job's.
+        then: SpawnedJob,
     },
 }
 

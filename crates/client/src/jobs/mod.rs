@@ -3,6 +3,7 @@
 mod acquire;
 mod attempt;
 mod check;
+mod children;
 mod deadline;
 mod events;
 mod handler;
@@ -68,7 +69,8 @@ impl Jobs {
     }
 
     /// Submits a job to the topic with the queue's name, and creates the queue if it is missing. Concurrent calls share
-    /// requests.
+    /// requests. The headers [`JOB_UNIQUE`](crate::record::JOB_UNIQUE), [`JOB_MAX_DELAY`](crate::record::JOB_MAX_DELAY)
+    /// and [`JOB_EXPIRES`](crate::record::JOB_EXPIRES) make it unique, or let it expire.
     ///
     /// # Errors
     /// `invalid_request` if the queue exists and does not consume the topic; otherwise as [`Client::publish`].
@@ -92,19 +94,7 @@ impl Jobs {
         if self.is_awaiting {
             lane.expect_waits();
         }
-        let published = match idempotency {
-            Idempotency::Own => lane.write(job).await?,
-            other => lane.write_alone(job, other).boxed().await?,
-        };
-        let at = published
-            .position
-            .ok_or_else(|| unexpected("submit a job", 200, b"no position in the response"))?;
-        Ok(JobId::new(
-            topic.clone(),
-            at.partition,
-            at.offset,
-            at.timestamp,
-        ))
+        submit_through(&lane, topic.clone(), job, idempotency).await
     }
 
     /// A job as it is now.
@@ -183,7 +173,7 @@ impl Jobs {
         call.repeatable(true).json().await
     }
 
-    /// Submits a dead or cancelled job again, and returns the new job. The old one keeps its state, and names the new
+    /// Submits a dead, cancelled or expired job again, and returns the new job. The old one keeps its state, and names the new
     /// one as `retried_as`. A second call returns the same new job.
     ///
     /// # Errors
@@ -304,6 +294,7 @@ impl Jobs {
             topic: topic.clone(),
             partition: None,
             queue: Some(self.queue.clone()),
+            priority: None,
         })
     }
 
@@ -316,6 +307,22 @@ impl Jobs {
         let name = TopicName::try_from(format!("{}{suffix}", self.queue));
         Ok(name.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?)
     }
+}
+
+async fn submit_through(
+    lane: &Arc<Lane>,
+    topic: TopicName,
+    job: &Publish,
+    idempotency: Idempotency,
+) -> Result<JobId, ClientError> {
+    let published = match idempotency {
+        Idempotency::Own => lane.write(job).await?,
+        other => lane.write_alone(job, other).boxed().await?,
+    };
+    let at = published
+        .position
+        .ok_or_else(|| unexpected("submit a job", 200, b"no position in the response"))?;
+    Ok(JobId::new(topic, at.partition, at.offset, at.timestamp))
 }
 
 #[cfg(test)]

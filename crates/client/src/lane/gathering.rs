@@ -101,11 +101,18 @@ impl Lane {
             ..ProduceOptions::default()
         };
         let (client, queue) = (&self.client, self.to.queue.as_ref());
-        if let Some(queue) = queue
-            && let Some(job) = record::encode(publish)
-        {
-            let key = options.idempotency.key();
-            return self.submit_alone(queue, &job, key).await;
+        if let Some(queue) = queue {
+            let job = match record::encode(publish) {
+                // Only the route for jobs takes a priority, and prepares the queue for terms.
+                None if self.to.priority.is_some() || record::has_terms(publish) => {
+                    Some(record::encode_leniently(publish)?)
+                }
+                job => job,
+            };
+            if let Some(job) = job {
+                let key = options.idempotency.key();
+                return self.submit_alone(queue, &job, key).await;
+            }
         }
         client
             .publish_alone(&self.to.topic, queue, publish, &options)

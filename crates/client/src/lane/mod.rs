@@ -40,6 +40,8 @@ pub(super) struct Destination {
     pub(super) partition: Option<Partition>,
     /// The queue whose jobs they are.
     pub(super) queue: Option<GroupName>,
+    /// The priority of those jobs, from which the node derives the topic.
+    pub(super) priority: Option<&'static str>,
 }
 
 /// All that the calls of one request must have in common.
@@ -127,6 +129,7 @@ mod tests {
                 topic: format!("t{number}").parse().unwrap(),
                 partition: None,
                 queue: None,
+                priority: None,
             })
         };
         let used = lane(0);

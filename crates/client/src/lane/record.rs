@@ -1,15 +1,17 @@
 //! Writes a value to publish as a record of a JSON list, which the node stores exactly as it would the value alone.
 
+use std::io;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use reqwest::header::{HeaderMap, HeaderValue};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::Publish;
 use crate::records::header;
+use crate::{ClientError, Publish};
 use pilgrimage_api::v1::{CLOUDEVENT, CLOUDEVENT_BATCH, HEADER_PREFIX};
-use pilgrimage_core::record::check_millis;
+use pilgrimage_core::record::{JOB_EXPIRES, JOB_UNIQUE, check_millis};
 use pilgrimage_core::types::limits;
 
 /// A larger value gains nothing from company, and is cheaper to send as it is.
@@ -67,15 +69,51 @@ pub(super) fn encode(publish: &Publish) -> Option<Vec<u8>> {
     if is_padded || limits::HEADERS < headers.len() {
         return None;
     }
+    serde_json::to_vec(&listed(publish, value, headers)).ok()
+}
+
+/// Whether it is a job that is unique or expires.
+pub(super) fn has_terms(publish: &Publish) -> bool {
+    let is_term = |name: &str| {
+        [JOB_UNIQUE, JOB_EXPIRES]
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case(name))
+    };
+    publish.headers.iter().any(|it| is_term(&it.0))
+}
+
+/// For a job that only a list can carry. It may be large, and loses the white space around a JSON value.
+pub(super) fn encode_leniently(publish: &Publish) -> Result<Vec<u8>, ClientError> {
+    let (content_type, bytes) = (publish.content_type.as_deref(), &publish.value);
+    let value = value(content_type, bytes).or_else(|| value(content_type, bytes.trim_ascii()));
+    let value = value.ok_or_else(|| {
+        let why =
+            "a job with a priority, a unique name or an expiry must be text, bytes or valid JSON";
+        io::Error::new(io::ErrorKind::InvalidInput, why)
+    })?;
+    let own = publish.headers.iter();
+    let own = Vec::from_iter(own.map(|(name, text)| (name.to_ascii_lowercase(), text)));
+    let mut headers = Vec::from_iter(content_type.map(|it| ("content-type", it)));
+    headers.extend(
+        own.iter()
+            .map(|(name, text)| (name.as_str(), text.as_str())),
+    );
+    Ok(serde_json::to_vec(&listed(publish, value, headers))?)
+}
+
+fn listed<'a>(
+    publish: &'a Publish,
+    value: Value<'a>,
+    headers: Vec<(&'a str, &'a str)>,
+) -> Listed<'a> {
     let is_ambiguous = matches!(&value, Value::Json(it) if it.get().starts_with(['"', 'n']));
-    let listed = Listed {
+    Listed {
         value,
         format: is_ambiguous.then_some("json"),
         key: publish.key.as_deref(),
         headers,
         timestamp: publish.timestamp.map(|it| it.0),
-    };
-    serde_json::to_vec(&listed).ok()
+    }
 }
 
 fn value<'a>(content_type: Option<&str>, bytes: &'a [u8]) -> Option<Value<'a>> {

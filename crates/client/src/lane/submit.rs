@@ -71,7 +71,10 @@ impl Lane {
         let body = Bytes::from([&b"{\"jobs\":["[..], records, &b"]}"[..]].concat());
         let call = client.request(Method::POST, &path(queue, "/jobs"));
         let mut call = call.under(key).with(|it| {
-            let it = it.query(&[("topic", self.to.topic.as_str())]);
+            let it = it.query(&[match self.to.priority {
+                Some(priority) => ("priority", priority),
+                None => ("topic", self.to.topic.as_str()),
+            }]);
             let it = client.with_records(client.coding.on_write(it), body);
             it.header(CONTENT_TYPE, "application/json")
         });
