@@ -188,7 +188,7 @@ pub struct Job {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub parent: Option<JobId>,
-    /// The children that it follows. Lists leave it out.
+    /// The children that it follows. Lists leave it out until the job has begun.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub children: Option<JobChildren>,

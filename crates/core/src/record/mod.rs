@@ -55,7 +55,9 @@ pub use rewrite::Span;
 pub use seamless::{cut_at, seamless};
 pub use sparse::SparseBuilder;
 pub use task::{InvalidTaskName, TASK, task_name, task_of};
-pub use terms::{JOB_CHILDREN, JOB_EXPIRES, JOB_MAX_DELAY, JOB_PARENT, JOB_UNIQUE, Terms};
+pub use terms::{
+    JOB_CHILDREN, JOB_EXPIRES, JOB_MAX_DELAY, JOB_PARENT, JOB_UNIQUE, Terms, due_time,
+};
 pub use trace::{TRACEPARENT, TRACESTATE, TraceContext};
 pub use transaction_tag::{Decision, TransactionKey, TransactionTag};
 

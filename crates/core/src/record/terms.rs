@@ -52,6 +52,23 @@ fn has_prefix(header: &str) -> bool {
     start.is_some_and(|it| it.eq_ignore_ascii_case(PREFIX))
 }
 
+/// When a message with these headers and this timestamp is due, if they delay it.
+pub fn due_time<'a>(
+    headers: impl Iterator<Item = (&'a str, &'a [u8])>,
+    sent: Timestamp,
+) -> Option<Timestamp> {
+    let (mut latest, mut deadline) = (None, Timestamp(i64::MAX));
+    for (name, value) in headers {
+        latest = latest.max(due(name, value, sent));
+        if name.eq_ignore_ascii_case(JOB_MAX_DELAY)
+            && let Some(span) = span_ms(value)
+        {
+            deadline = Timestamp(sent.0.saturating_add(span));
+        }
+    }
+    latest.map(|it| it.min(deadline))
+}
+
 impl Terms {
     /// The terms of a record with this timestamp. A dead letter has none, although it keeps its job's headers.
     pub fn of(record: &Record, submitted_at: Timestamp) -> Option<Self> {
@@ -69,9 +86,10 @@ impl Terms {
             let hash = u128::from_le_bytes(hash_key(format!("{task}\0{name}").as_bytes()));
             [hash as u64, (hash >> 64) as u64]
         });
-        let headers = record.headers.iter();
-        let delays = headers.filter_map(|(name, value)| due(name, value, submitted_at));
-        let due = delays.fold(submitted_at, Timestamp::max);
+        let due = record
+            .due_time(submitted_at)
+            .unwrap_or(submitted_at)
+            .max(submitted_at);
         let terms = Self {
             submitted_at,
             name,
@@ -101,6 +119,12 @@ impl Terms {
 }
 
 impl Record {
+    /// See [`due_time`].
+    pub fn due_time(&self, sent: Timestamp) -> Option<Timestamp> {
+        let headers = self.headers.iter();
+        due_time(headers.map(|it| (it.0.as_str(), &it.1[..])), sent)
+    }
+
     /// The first header of this name, in any case, if it is text.
     pub fn header_text(&self, name: &str) -> Option<&str> {
         let mut headers = self.headers.iter();
@@ -193,6 +217,12 @@ mod tests {
         assert_eq!(terms.expires_at, Some(Timestamp(NOW.0 + 15_000)));
         let copy = terms.of_copy().unwrap();
         assert_eq!((copy.name, copy.expires_at), (terms.name, None));
+    }
+
+    #[test]
+    fn even_the_first_submit_waits_no_longer_than_its_own_deadline() {
+        let record = record(&[(JOB_MAX_DELAY, "2s"), (DELIVER_AFTER, "1h")]);
+        assert_eq!(record.due_time(NOW), Some(Timestamp(NOW.0 + 2_000)));
     }
 
     #[test]

@@ -1,5 +1,8 @@
 //! Shows the children of a job: how many have ended, and each one's outcome.
 
+use std::collections::HashMap;
+
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::list::{PAGE_BYTES, bytes_of};
@@ -7,6 +10,7 @@ use super::watchers::JobUpdate;
 use super::{FollowedJob, JobError, Origin};
 use crate::coordinators::coordinator_request;
 use crate::queues::find;
+use crate::queues::results::records::{Delivery, result_key};
 use pilgrimage_api::v1::{Job, JobChildren, JobId, JobList};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
@@ -15,6 +19,11 @@ use pilgrimage_engine::queue::{Children, Position};
 
 /// What one read of the children's records takes.
 const READ_BYTES: usize = 256 * 1024;
+/// Of the results that are read ahead: how many come before the one that was looked up, their memory, and after how many
+/// useless reads there are no more.
+const LOOK_BACK: u64 = 64;
+const AHEAD_BYTES: usize = 2 * 1024 * 1024;
+const MAX_MISSES: u32 = 16;
 
 /// From cluster level 10.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -33,6 +42,48 @@ coordinator_request!(
     }
 );
 
+/// Finds the results of children. Those that run together end together, so it reads on behind each that it looks up.
+#[derive(Default)]
+struct Results {
+    /// By their keys.
+    read_ahead: HashMap<Bytes, StoredRecord>,
+    bytes: usize,
+    /// The lookups since the last result that it had read ahead.
+    misses: u32,
+}
+
+impl Results {
+    /// Gives a child that has a result its record, unless only its own lookup can tell.
+    async fn look_up(&mut self, child: &mut FollowedJob) -> Result<(), JobError> {
+        let Some(token) = child.status().filter(|it| it.had_result).map(|it| it.token) else {
+            return Ok(());
+        };
+        let (jobs, key) = (&child.jobs, result_key(&child.id));
+        let mut found = self.read_ahead.remove(&key);
+        self.misses = if found.is_some() { 0 } else { self.misses + 1 };
+        if (1..=MAX_MISSES).contains(&self.misses)
+            && let Some((partition, stored)) = jobs.last_among(&child.results, &key).await?
+        {
+            if AHEAD_BYTES < self.bytes {
+                (self.read_ahead, self.bytes) = Default::default();
+            }
+            // Later children may have ended a moment sooner.
+            let from = Offset(stored.offset.0.saturating_sub(LOOK_BACK));
+            let read =
+                (jobs.reader).records_from(&child.results, partition, from.into(), READ_BYTES);
+            for record in read.await.map(|it| it.0).unwrap_or_default() {
+                self.bytes += size_of::<StoredRecord>() + record.record.size();
+                (self.read_ahead).extend(record.record.key.clone().map(|key| (key, record)));
+            }
+            found = Some(stored);
+        }
+        let generation = |it: &StoredRecord| Some(Delivery::that_wrote(&it.record)?.generation);
+        let found = found.filter(|it| generation(it) == Some(token.generation()));
+        child.looked_up = found.map(Some);
+        Ok(())
+    }
+}
+
 impl FollowedJob {
     /// The number of its children, if it is the job that follows them and not a copy of that.
     fn child_count(&self) -> Option<u32> {
@@ -40,7 +91,9 @@ impl FollowedJob {
     }
 
     pub(super) async fn add_children(&self, job: &mut Job) -> Result<(), JobError> {
-        if let Some((before, count)) = self.at.zip(self.child_count()) {
+        if let Some((before, count)) = self.at.zip(self.child_count())
+            && job.children.is_none()
+        {
             let request = CountEnded(self.queue.clone(), Children { before, count });
             let ended = match self.status() {
                 Some(_) => self.jobs.coordinators.request(&self.queue, request).await?,
@@ -79,7 +132,7 @@ impl FollowedJob {
             offset: Offset(offset),
         }));
         let readings = self.jobs.watchers.read(&self.queue, positions.clone());
-        let (mut jobs, mut bytes) = (Vec::new(), 0);
+        let (mut jobs, mut bytes, mut results) = (Vec::new(), 0, Results::default());
         let (mut records, mut read_to) = (Vec::new().into_iter().peekable(), Offset::ZERO);
         for (at, reading) in positions.into_iter().zip(readings.await?) {
             if read_to <= at.offset {
@@ -96,6 +149,7 @@ impl FollowedJob {
             let mut child = Self::new(&self.jobs, names, id, Some(at), origin);
             child.on_update(JobUpdate::Polled(reading));
             child.may_have_progress = false;
+            results.look_up(&mut child).await?;
             let mut job = child.describe(sees_errors, false).await?;
             job.stack = None;
             if let Some(stored) = stored {

@@ -33,7 +33,7 @@ pub enum JobError {
     ForeignToken(JobId),
     #[error("the lock on job {0} is lost: it was cancelled, delivered again or already finished")]
     LockLost(JobId),
-    #[error("a transaction is finishing job {0}; try again shortly")]
+    #[error("job {0} is held by a transaction, or is being replaced; try again shortly")]
     Busy(JobId),
     #[error("cannot cancel job {0}: too many in its partition are cancelled ahead of the workers")]
     TooScattered(JobId),

@@ -11,7 +11,7 @@ use crate::read::sparse::Wanted;
 use crate::{FetchError, GroupError};
 use pilgrimage_api::v1::JobId;
 use pilgrimage_core::record::{
-    JOB_PARENT, JOB_UNIQUE, Record, RedrivenCopy, StoredRecord, Terms, due, task_of,
+    JOB_PARENT, JOB_UNIQUE, Record, RedrivenCopy, StoredRecord, Terms, task_of,
 };
 use pilgrimage_core::types::{Code, GroupName, Offset, Partition, Timestamp};
 use pilgrimage_engine::queue::Position;
@@ -38,6 +38,8 @@ pub struct JobLabels {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct TermLabels {
     pub(super) unique: Option<Box<str>>,
+    pub(super) name: Option<[u64; 2]>,
+    pub(super) deadline: Option<Timestamp>,
     pub(super) expires_at: Option<Timestamp>,
     pub(super) parent: Option<JobId>,
     /// The number of the children that it follows, unless it is a redriven copy.
@@ -54,6 +56,8 @@ impl TermLabels {
                 .name
                 .and(record.header_text(JOB_UNIQUE))
                 .map(Box::from),
+            name: terms.name,
+            deadline: terms.deadline.filter(|_| !is_copy),
             expires_at: terms.expires_at.filter(|_| !is_copy),
             parent: record
                 .header_text(JOB_PARENT)
@@ -97,15 +101,12 @@ pub(super) struct Origin {
 
 impl Origin {
     pub(super) fn of(stored: &StoredRecord) -> Self {
-        let headers = stored.record.headers.iter();
         Self {
             labels: JobLabels {
                 terms: TermLabels::of(stored),
                 ..JobLabels::of(&stored.record)
             },
-            due: headers
-                .filter_map(|(name, value)| due(name, value, stored.timestamp))
-                .max(),
+            due: stored.record.due_time(stored.timestamp),
             is_foreign: false,
         }
     }

@@ -52,7 +52,7 @@ use crate::topics::Topics;
 use crate::transactions::Transactions;
 use crate::write::Writer;
 use pilgrimage_core::record::StoredRecord;
-use pilgrimage_core::types::TopicName;
+use pilgrimage_core::types::{Partition, TopicName};
 use pilgrimage_node::node::Node;
 
 /// Follows, cancels and finishes jobs.
@@ -83,6 +83,15 @@ impl Jobs {
         results: &TopicName,
         key: &[u8],
     ) -> Result<Option<StoredRecord>, JobError> {
+        Ok(self.last_among(results, key).await?.map(|it| it.1))
+    }
+
+    /// The same with its partition.
+    async fn last_among(
+        &self,
+        results: &TopicName,
+        key: &[u8],
+    ) -> Result<Option<(Partition, StoredRecord)>, JobError> {
         let topic = self.node.known_topic(results).await;
         let Some(topic) = topic.map_err(GroupError::from)? else {
             return Ok(None);
@@ -96,6 +105,6 @@ impl Jobs {
             .reader
             .last_among(&topic, &partitions, key, how)
             .await?;
-        Ok(last.map(|it| it.1).filter(|it| it.record.value.is_some()))
+        Ok(last.filter(|it| it.1.record.value.is_some()))
     }
 }

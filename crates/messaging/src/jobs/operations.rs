@@ -5,13 +5,13 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, sleep};
 
-use super::requests::{CancelJob, ListJobs};
+use super::requests::{CancelJob, ListJobs, UniqueJob};
 use super::{FollowedJob, JobError, Jobs, Origin, state};
 use crate::GroupError;
 use pilgrimage_api::v1::{Job, JobId, JobList};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::QUEUE_CANCELLED;
-use pilgrimage_core::types::{GroupName, Offset, Partition, TopicName};
+use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicName};
 use pilgrimage_engine::queue::{Cancellation, JobStatus, Position};
 
 /// How long a cancellation waits for a transaction that is finishing its job, and how often it is retried.
@@ -120,18 +120,21 @@ impl FollowedJob {
         while let Some(at) = self.at {
             // Scans skip a cancelled record, so the message that it replaces would stay.
             reader.apply_replacements(&queue, false).await?;
+            let terms = self.origin.labels.terms.as_ref();
+            let name = terms.filter(|_| jobs.node.allows(Capability::JobTerms));
+            let mut unique = None;
+            if let Some(name) = name.and_then(|it| it.name) {
+                let successors = reader.successor_topic(&queue).await?;
+                unique = Some(UniqueJob { name, successors });
+            }
             match jobs
                 .coordinators
-                .request(&self.queue, CancelJob(self.queue.clone(), at))
+                .request(&self.queue, CancelJob(self.queue.clone(), at, unique))
                 .await?
             {
                 Cancellation::Cancelled => metrics::counter!(QUEUE_CANCELLED).increment(1),
                 Cancellation::TooScattered => return Err(JobError::TooScattered(self.id.clone())),
                 Cancellation::InFlight | Cancellation::Finished => {}
-            }
-            if (self.origin.labels.terms.as_ref()).is_some_and(|it| it.unique.is_some()) {
-                // That scan lets the job's placeholders lead to it.
-                reader.apply_replacements(&queue, false).await?;
             }
             self.refresh().await?;
             self.follow_successors(false).await?;

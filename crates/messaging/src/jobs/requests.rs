@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::coordinators::coordinator_request;
 use crate::queues::results::outbox;
 use crate::queues::results::records::{results_topic, transaction_key};
+use crate::queues::results::successors::SuccessorTopic;
 use crate::queues::{begin_history, find, keep};
 use crate::transactions::Name;
 use pilgrimage_core::types::{GroupName, TopicName};
@@ -103,7 +104,20 @@ coordinator_request!(
 );
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct CancelJob(pub(crate) GroupName, pub(crate) Position);
+pub(crate) struct CancelJob(
+    pub(crate) GroupName,
+    pub(crate) Position,
+    /// From cluster level 10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) Option<UniqueJob>,
+);
+
+/// What the cancellation of a unique job needs to finish the older jobs of its name.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct UniqueJob {
+    pub(super) name: [u64; 2],
+    pub(super) successors: Option<SuccessorTopic>,
+}
 
 coordinator_request!(
     CancelJob,
@@ -112,10 +126,20 @@ coordinator_request!(
     |asked, context| {
         let (now, wall) = (context.now, context.wall);
         begin_history(context, &asked.0)?;
+        let successors = asked.2.and_then(|it| it.successors);
+        let has_room = successors.is_none_or(|it| it.has_room(context));
         let queue = find(context, &asked.0)?;
         queue.advance(now, wall);
+        if !has_room || queue.must_scan_for(asked.2.map(|it| it.name)) {
+            // Its caller scans and asks again, as it does after a transaction.
+            return Ok(Cancellation::InFlight);
+        }
         let (outcome, changes) = queue.cancel_job(asked.1, now)?;
+        let replacements = successors.map(|it| (it, queue.take_replacements()));
         keep(context, asked.0, changes, false);
+        if let Some((topic, replacements)) = replacements {
+            topic.store_replacements(context, &replacements);
+        }
         Ok(outcome)
     },
     confirmed

@@ -311,7 +311,11 @@ impl Jobs {
             self.ensure_results_topic(&queue, &id.topic).await?;
         }
         match self.coordinators.request(&queue, request).await? {
-            SpawnOutcome::Stored => Ok(true),
+            SpawnOutcome::Stored => {
+                // The children are durable either way.
+                let _ = (self.await_copies((&queue, &id.topic), None, COPY_TIMEOUT)).await;
+                Ok(true)
+            }
             SpawnOutcome::ForeignToken => Err(JobError::ForeignToken(id.clone())),
             SpawnOutcome::OutboxFull => Err(JobError::OutboxFull(id.topic.clone())),
             SpawnOutcome::LatestPerKey => Err(refuse(

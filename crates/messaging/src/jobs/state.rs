@@ -7,7 +7,7 @@ use super::Origin;
 use crate::dead_letters::of_key::FoundLetter;
 use crate::queues::results::records::{Delivery, ShownKey, error_of, started_at, value_of};
 use crate::queues::results::successors::Successor;
-use pilgrimage_api::v1::{Job, JobId, MessageState};
+use pilgrimage_api::v1::{Job, JobChildren, JobId, MessageState};
 use pilgrimage_core::record::{Format, Record, StoredRecord};
 use pilgrimage_core::types::Timestamp;
 use pilgrimage_engine::queue::{JobStatus, Outcome, RetriedAs, Status};
@@ -46,13 +46,23 @@ pub(super) fn describe(
         Status::Forgotten => (MessageState::Unknown, None),
     };
     let key = ShownKey::new(origin.labels.key.as_deref());
+    let has_begun = matches!(
+        state,
+        MessageState::InFlight | MessageState::Retrying | MessageState::Done | MessageState::Dead
+    );
     let terms = origin.labels.terms.as_deref();
     Job {
         id,
         unique: terms.and_then(|it| it.unique.as_deref()).map(str::to_owned),
         expires_at: terms.and_then(|it| it.expires_at).map(|it| it.0),
         parent: terms.and_then(|it| it.parent.clone()),
-        children: None,
+        // A job begins only after all its children have ended.
+        children: (terms.and_then(|it| it.children))
+            .filter(|_| has_begun)
+            .map(|total| JobChildren {
+                total,
+                ended: total,
+            }),
         successor: None,
         task: origin.labels.task.as_deref().map(str::to_owned),
         key: key.text,

@@ -76,12 +76,15 @@ impl FollowedJob {
             if id.topic != self.id.topic && self.user.as_deref().is_some_and(is_denied) {
                 break;
             }
+            let terms = self.origin.labels.terms.as_ref();
+            let deadline = terms.and_then(|it| it.deadline.filter(|_| known.is_some()));
             let opening = (self.jobs).open(&self.queue, id, self.waits, known);
             let mut next = match opening.await {
                 Err(error) if error.code() == Code::RecordNotFound => break,
                 next => next?,
             };
             next.asked = Some(self.asked.take().unwrap_or_else(|| self.id.clone()));
+            next.origin.due = (next.origin.due).map(|it| it.min(deadline.unwrap_or(it)));
             next.user = self.user.take();
             *self = next;
         }

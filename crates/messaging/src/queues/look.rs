@@ -14,7 +14,7 @@ use crate::budget::{READ_COPIES, header_memory};
 use crate::read::sparse::Wanted;
 use crate::read::{Amount, RecordCursor, report_corrupt};
 use pilgrimage_core::record::{
-    Record, RecordRef, RedrivenCopy, StoredRecord, Terms, due, hash_key,
+    Record, RecordRef, RedrivenCopy, StoredRecord, Terms, due_time, hash_key,
 };
 use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{Capability, GroupName, Offset, Timestamp, TopicId, TopicName};
@@ -430,10 +430,7 @@ impl MessageReader {
 
 /// When a message is due, if its headers say so.
 pub(super) fn deliver_at(record: &RecordRef<'_>) -> Option<Timestamp> {
-    let headers = record.headers();
-    headers
-        .filter_map(|(name, value)| due(name, value, record.timestamp))
-        .max()
+    due_time(record.headers(), record.timestamp)
 }
 
 fn candidate(record: &RecordRef<'_>) -> Candidate {

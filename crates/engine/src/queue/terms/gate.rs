@@ -96,11 +96,16 @@ impl Queue {
             .filter(|it| !touched.contains(&it.0))
         {
             self.put_on_hold(id, hold);
+            // The plan may have finished the children.
+            if matches!(hold, Hold::Children(..)) {
+                self.recheck(id);
+            }
         }
         acquiring.promoted.extend(verdicts.promoted);
         acquiring.wants_scan |= self.agenda.terms.has_scan_waiters();
         if verdicts.has_skipped {
-            self.rescan_skipped(acquiring);
+            self.rescan_skipped();
+            acquiring.reserved.scan_targets = None;
         }
     }
 

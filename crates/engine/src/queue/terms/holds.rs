@@ -98,7 +98,7 @@ impl Queue {
         }
     }
 
-    fn recheck(&mut self, id: MessageId) {
+    pub(super) fn recheck(&mut self, id: MessageId) {
         let (offset, now) = (id.offset.0, self.agenda.now);
         let hold = (self.share(id.slot)).and_then(|it| it.live.terms.holds.get(&offset).copied());
         let hold = hold.and_then(|hold| match hold {

@@ -208,8 +208,7 @@ impl Queue {
         (self.submits(submit.name, now).newest == Some(submit)).then_some(submit)
     }
 
-    /// Finishes the placeholders of a cancelled job, which would otherwise run with their old values. The next acquire
-    /// reports them as replaced.
+    /// Finishes the placeholders of a cancelled job, which would otherwise run with their old values.
     pub(crate) fn end_placeholders(&mut self, cancelled: &Submit, now: Moment) -> Option<Change> {
         let mut plan = Plan::new(now, self.agenda.wall);
         loop {

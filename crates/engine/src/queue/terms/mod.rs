@@ -51,6 +51,8 @@ pub(crate) struct QueueTerms {
     knows_joins: bool,
     /// Whether scans leave out new names, for lack of memory.
     is_skipping: bool,
+    /// The name that they add all the same, because one of its jobs is being cancelled.
+    wanted: Option<Name>,
     /// Until when no job is replaced.
     pauses_until: Moment,
 }

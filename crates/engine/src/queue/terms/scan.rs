@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use pilgrimage_core::record::Terms;
 use pilgrimage_core::types::{Offset, Partition, Timestamp, limits};
 
+use super::Name;
 use super::merge::Plan;
 use super::names::{Progress, Submit};
 use crate::queue::bounds::threshold;
@@ -201,11 +202,10 @@ impl Queue {
         let Some(name) = self.name_of(terms) else {
             return;
         };
-        // A name has all its records or none, so no new one is added until the scans start over.
+        // Once a name is left out, no new one is added until the scans start over.
         let is_skipped = (self.agenda.terms.is_skipping || !has_room)
             && self.progress(id, plan.now) == Progress::Undelivered
-            && !(self.submits(name, plan.now).waiting())
-                .any(|it| self.progress(it.id(), plan.now) == Progress::Undelivered);
+            && !self.knows_name(name, plan.now);
         if is_skipped {
             self.agenda.terms.is_skipping = true;
             if let Some(editor) = self.edit(id.slot) {
@@ -218,17 +218,41 @@ impl Queue {
         }
     }
 
-    /// Has the scans read again what they have left out, because the turn of such a job has come.
-    pub(super) fn rescan_skipped(&mut self, acquiring: &mut Acquiring) {
+    /// Has the scans read again what they have left out.
+    pub(super) fn rescan_skipped(&mut self) {
         self.agenda.terms.is_skipping = false;
         for share in self.topics.values_mut().flat_map(|it| &mut it.shares) {
             let terms = &mut share.live.terms;
             terms.scanned_to = terms.skipped_from.take().or(terms.scanned_to);
         }
-        let others = self.agenda.reservations.values_mut();
-        for reserved in others.chain([&mut acquiring.reserved]) {
+        for reserved in self.agenda.reservations.values_mut() {
             reserved.scan_targets = None;
         }
+    }
+
+    /// Whether the scans have yet to find the records of a name, which a cancellation of its job must finish too. If they
+    /// have left it out, they start over and add it.
+    pub fn must_scan_for(&mut self, name: Option<[u64; 2]>) -> bool {
+        let terms = Terms {
+            name,
+            ..Terms::default()
+        };
+        let Some(name) = self.name_of(&terms) else {
+            return false;
+        };
+        let was_skipped = self.agenda.terms.is_skipping && !self.knows_name(name, self.agenda.now);
+        if was_skipped {
+            self.agenda.terms.wanted = Some(name);
+            self.rescan_skipped();
+        }
+        was_skipped
+    }
+
+    /// Whether the scans add the records of a name even without memory. A name has all of them or none.
+    fn knows_name(&self, name: Name, now: Moment) -> bool {
+        let is_undelivered = |it: &Submit| self.progress(it.id(), now) == Progress::Undelivered;
+        self.agenda.terms.wanted == Some(name)
+            || self.submits(name, now).waiting().any(is_undelivered)
     }
 
     /// Ends an acquire.

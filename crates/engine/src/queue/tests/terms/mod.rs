@@ -100,6 +100,10 @@ impl Bed {
 
     fn cancel_scanned(&mut self, at: Position) -> Cancellation {
         self.scan();
+        let terms = self.logs[at.partition.0 as usize].terms.get(&at.offset.0);
+        if self.queue.must_scan_for(terms.and_then(|it| it.name)) {
+            self.scan();
+        }
         let (outcome, changes) = self.queue.cancel_job(at, self.now).unwrap();
         self.write(changes);
         outcome

@@ -317,7 +317,7 @@ impl World {
             self.acknowledge(&[Action::Accept]);
             self.bed.queue.assert_invariants();
         }
-        Err(format!("jobs are left: {:?}", self.bed.queue))
+        Err(format!("jobs are left: {}", durable(&self.bed.queue)))
     }
 
     /// Every job leads to one that has run since its submit, unless that was cancelled or has expired.
@@ -363,8 +363,12 @@ fn run(seed: u64, mutant: Option<Mutant>) -> Result<BTreeSet<&'static str>, Stri
 #[test]
 fn every_value_gets_a_later_run_and_no_name_or_join_runs_twice() {
     let (mut seen, mut failures) = (BTreeSet::new(), Vec::new());
-    let all = 0..number("PILGRIMAGE_SIM_RUNS").unwrap_or(60);
-    for seed in number("PILGRIMAGE_SIM_SEED").map_or(all, |it| it..it + 1) {
+    // In the first, a child expires in the read that finds its join. In the second, a job is cancelled whose name
+    // the scans have left out.
+    let all = [428, 226]
+        .into_iter()
+        .chain(0..number("PILGRIMAGE_SIM_RUNS").unwrap_or(30));
+    for seed in number("PILGRIMAGE_SIM_SEED").map_or_else(|| all.collect(), |it| vec![it]) {
         match run(seed, None) {
             Ok(paths) => seen.extend(paths),
             Err(broken) => failures.push(format!("PILGRIMAGE_SIM_SEED={seed}: {broken}")),

@@ -272,7 +272,9 @@ pub(super) fn spawn_canceller(sim: &Sim) {
                 continue;
             };
             let before = before.statuses[0].as_ref().unwrap().status;
-            let outcome = own.request(CancelJob(job.queue.clone(), job.at)).await;
+            let outcome = own
+                .request(CancelJob(job.queue.clone(), job.at, None))
+                .await;
             match (before, outcome) {
                 (Status::Ended(Outcome::Accepted), _) => return,
                 (Status::Ended(Outcome::Cancelled), _) | (_, Some(Cancellation::Cancelled)) => {
