@@ -208,6 +208,7 @@ fn a_letter_that_is_cancelled_before_its_scan_leaves_the_message_of_its_key() {
 #[test]
 fn a_scan_leaves_a_queue_provisional_and_a_cancellation_does_not() {
     let mut bed = bed();
+    bed.queue = bed.queue.with_outcomes();
     bed.queue.mark_provisional();
     bed.shadow = bed.queue.clone();
     append(&mut bed, 1, 0, false, false);
