@@ -9,7 +9,7 @@ use crate::queue::bounds::threshold;
 use crate::queue::delivery::acknowledge::Draft;
 use crate::queue::state::agenda::Agenda;
 use crate::queue::state::partition::{Entry, Stage};
-use crate::queue::{Action, Change, LockLost, MessageId, Moment, Queue, Step, Token};
+use crate::queue::{Action, Cause, Change, LockLost, MessageId, Moment, Queue, Step, Token};
 
 /// A message's further snoozes count as releases, so that a handler cannot put it off for ever.
 const MAX_SNOOZES: u16 = 1_000;
@@ -122,7 +122,10 @@ impl Queue {
         let is_free = entry.is_some_and(|it| it.snoozes.count < max_snoozes());
         let at = Timestamp(wall.0.saturating_add_unsigned(delay_ms));
         Ok(release.map(|step| match step {
-            Step::Died(_) if !is_free => step,
+            Step::Died(_) if !is_free => Step::Died(Cause::Rejected(format!(
+                "it has used up its {} snoozes, and further ones count as deliveries",
+                max_snoozes()
+            ))),
             _ => Step::Snoozed(delay_ms, at, snooze.whole_key),
         }))
     }

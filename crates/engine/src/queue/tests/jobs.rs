@@ -138,6 +138,21 @@ fn a_job_whose_last_lock_expires_does_not_die_of_an_earlier_error() {
 }
 
 #[test]
+fn a_job_that_dies_of_its_snoozes_says_so() {
+    shrink([("snoozes", 2)]);
+    let mut bed = Bed::with(settings(), 1);
+    let [.., last] = [(); 5].map(|()| {
+        let lease = bed.take(1)[0];
+        let answers = [(); 2].map(|()| bed.snooze(&lease, 0, false));
+        assert_eq!(answers, [Ok(()); 2]);
+        lease
+    });
+    bed.fail_over();
+    let error = "it has used up its 2 snoozes, and further ones count as deliveries";
+    assert_eq!(bed.job(&last), (Status::Dying(5), Some(error.into())));
+}
+
+#[test]
 fn a_key_rests_for_an_hour_at_most() {
     let mut bed = fair(limits(0, 0), &budget(1_000, 100));
     write(&mut bed, P0, 1, 2);
