@@ -113,17 +113,25 @@ impl Features {
         Ok(counts.into_iter().sum())
     }
 
-    /// What is lost with a topic.
+    /// What is lost with a topic, and with those of its priorities.
     #[boxed]
     pub async fn losses_of_topic(&self, name: &TopicName) -> Result<Vec<Loss>, TopicError> {
-        let topic = self.topics.topic(name).await?;
-        let records = (topic.unknown == 0).then_some(topic.records);
+        let mut topics = vec![self.topics.topic(name).await?];
+        for name in self.topics.priority_topics(name.as_str()) {
+            topics.push(self.topics.topic(&name).await?);
+        }
+        let records = topics
+            .iter()
+            .map(|it| (it.unknown == 0).then_some(it.records))
+            .sum();
         let own = loss_rules::of_deletion(ObjectKind::Topic).map(Loss::new);
         let mut losses = Vec::from_iter(own.map(|it| it.counting(records, "records")));
-        losses.extend(
-            self.unfinished_in(topic.id, QueuePartition::unfinished)
-                .await,
-        );
+        for topic in topics {
+            losses.extend(
+                self.unfinished_in(topic.id, QueuePartition::unfinished)
+                    .await,
+            );
+        }
         Ok(losses)
     }
 

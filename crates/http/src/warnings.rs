@@ -22,6 +22,8 @@ pub(crate) const UNMARKED: &str = "the topics may still accept a key in several 
 pub(crate) const TIMEOUT_IN_QUERY: &str = "timeout has no effect in the query; use wait to wait for messages, or put timeout into the body to limit each delivery";
 pub(crate) const KEY_NOT_RESTING: &str = "whole_key put off only the messages themselves, because the queue is not \
     fair; set fair=true";
+pub(crate) const KEYS_BY_TOPIC: &str = "latest_per_key replaces a message only within its topic, so an older version \
+    can run after an urgent one; the name of a unique job (header job-unique) spans all topics of its queue";
 const LETTERS_REMAIN: &str =
     "dead letters remain: redrive again, and discard those that cannot be sent";
 

@@ -188,6 +188,7 @@ carried!(
     queues::Configure => |asked, context| Growth::of_queue(context, &asked.queue, &asked.change.settings),
     queues::SwapSettings,
     queues::implicit::ReadPresence,
+    queues::priorities::CheckPriority,
     queues::Reserve,
     queues::Take,
     queues::Acknowledge,

@@ -26,6 +26,7 @@ mod members;
 mod mirror;
 mod open_log;
 mod owner;
+mod priority_topics;
 mod propose;
 mod raft;
 pub mod restore;

@@ -3,6 +3,7 @@
 mod commands;
 mod history;
 mod lists;
+mod priorities;
 mod requests;
 mod tasks;
 mod terms;

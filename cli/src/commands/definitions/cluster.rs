@@ -42,7 +42,8 @@ async fn names(client: &Client, kind: Kind) -> Result<Vec<String>, Failure> {
         Kind::Schema => client.subjects().await?,
         Kind::Topic => {
             let mut all = client.all_topics(None).await?;
-            all.retain(|it| !it.topic.name.is_internal());
+            // The topics of priorities come and go with their base.
+            all.retain(|it| !it.topic.name.is_internal() && it.topic.priority_of.is_none());
             all.iter().map(|it| it.topic.name.to_string()).collect()
         }
         Kind::User => {

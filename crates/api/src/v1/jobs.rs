@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::{Message, MessageState, NewRecord, Problem};
+pub use pilgrimage_core::types::Priority;
 use pilgrimage_core::types::TopicName;
 
 /// What follows a queue's name in that of the topic of its progress and results.
@@ -127,6 +128,10 @@ pub struct Job {
     /// `TOPIC:PARTITION:OFFSET:TIMESTAMP` of its record.
     #[schema(value_type = String)]
     pub id: JobId,
+    /// The priority that it was submitted with. Absent for `normal`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, inline)]
+    pub priority: Option<Priority>,
     /// The name of its task, from the header `task` of its record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,

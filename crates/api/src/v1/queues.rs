@@ -129,6 +129,19 @@ pub struct QueuePartition {
     pub counts: QueueCounts,
 }
 
+/// A number of jobs for each priority.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PriorityCounts {
+    /// Those in `QUEUE.critical`.
+    pub critical: u64,
+    /// Those in `QUEUE.high`, and in the urgent topics.
+    pub high: u64,
+    /// Those in its other topics.
+    pub normal: u64,
+    /// Those in `QUEUE.low`.
+    pub low: u64,
+}
+
 /// A queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Queue {
@@ -139,7 +152,11 @@ pub struct Queue {
     pub settings: QueueSettings,
     /// Totals over all partitions.
     pub counts: QueueCounts,
-    /// By topic and partition.
+    /// The messages that are `ready`, by priority. Absent until a job has had another one than `normal`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub ready_by_priority: Option<PriorityCounts>,
+    /// By topic and partition, with the topics of its priorities.
     pub partitions: Vec<QueuePartition>,
     /// Whether a newer record replaces its key's undelivered message.
     #[serde(default)]

@@ -16,6 +16,9 @@ pub struct Topic {
     pub name: TopicName,
     /// The topic's id; a deleted and recreated topic gets a new one.
     pub id: String,
+    /// If a node has created it for the jobs of a priority, the topic whose rights and settings it shares.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub priority_of: Option<String>,
     /// When it was created (RFC 3339).
     pub created_at: String,
     /// Number of partitions.

@@ -238,7 +238,7 @@ impl Broker {
     /// schema refuses them, wait behind all others: if nothing else was to be sent back, that is the error.
     pub async fn redrive(&self, queue: &GroupName, max: usize) -> Result<usize, GroupError> {
         let letters = &self.features.dead_letters;
-        let topics = self.features.queues.queue_settings(queue).await?.topics;
+        let topics = self.features.queues.consumed_topics(queue).await?;
         let is_consumed = |topic: &TopicName, _| topics.contains(topic);
         let redriven = letters.redrive(queue, max, Portion::Whole, &is_consumed);
         Ok(redriven.await?.sent)

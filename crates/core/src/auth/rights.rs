@@ -7,7 +7,7 @@ use super::{
     AclOperation, AclResource, AclRule, AuthError, Effect, KafkaOperation, LetterSources,
     Operation, Quota, Resource,
 };
-use crate::types::{TopicId, TopicName};
+use crate::types::{Priority, PriorityTopic, TopicId, TopicName};
 
 /// Every request probes several of these, and only admins choose their keys.
 type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::FixedState>;
@@ -168,6 +168,8 @@ pub struct Rights {
     denies_reads: bool,
     /// By the name of the dead-letter topic.
     letters: HashMap<String, LetterSources>,
+    /// The topics of priorities, by name.
+    priorities: HashMap<String, TopicId>,
 }
 
 impl Rights {
@@ -212,9 +214,33 @@ impl Rights {
         self.letters.values().map(|it| it.id)
     }
 
+    pub fn add_priority_topic(&mut self, mark: &PriorityTopic) {
+        self.priorities.insert(mark.topic.to_string(), mark.id);
+    }
+
+    /// The topics that were added so.
+    pub fn priority_topics(&self) -> impl Iterator<Item = TopicId> {
+        self.priorities.values().copied()
+    }
+
+    /// What the rules grant on a topic. That of a priority has the rights of its base, and its own rules can only deny.
+    fn named_grant(&self, subject: &Subject, name: &str) -> Grant {
+        let own = self.grant(subject, AclResource::Topic, name);
+        let Some((base, _)) = self
+            .priorities
+            .get(name)
+            .and_then(|_| Priority::split(name))
+        else {
+            return own;
+        };
+        let mut grant = self.named_grant(subject, base);
+        grant.deny |= own.deny;
+        grant
+    }
+
     /// The grant on a topic, with what is denied because of the dead letters in it.
     fn topic_grant(&self, subject: &Subject, name: &str) -> Grant {
-        let mut grant = self.grant(subject, AclResource::Topic, name);
+        let mut grant = self.named_grant(subject, name);
         grant.deny |= self.denied_for_letters(subject, name);
         grant
     }
@@ -234,7 +260,7 @@ impl Rights {
         // A default name tells its source even before that is stored.
         let named = std::iter::successors(Some(name), |it| it.strip_suffix(LETTERS_SUFFIX));
         let sources = named.skip(1).chain(stored.map(TopicName::as_str));
-        let denied = sources.map(|it| self.grant(subject, AclResource::Topic, it).deny);
+        let denied = sources.map(|it| self.named_grant(subject, it).deny);
         let denied = denied.filter(|it| it & READ != 0);
         denied.fold(0, |all, one| all | one) & (READ | DESCRIBE)
     }
@@ -287,7 +313,7 @@ impl Rights {
 
     /// Whether `subject` could read a topic if no deny on one of its sources covered it.
     pub fn reads_but_for_sources(&self, subject: &Subject, topic: &TopicName) -> bool {
-        let grant = self.grant(subject, AclResource::Topic, topic.as_str());
+        let grant = self.named_grant(subject, topic.as_str());
         !topic.is_internal() && grant.allow & !grant.deny & READ != 0
     }
 
@@ -421,6 +447,12 @@ impl Rights {
             let letters = Vec::from_iter(named.chain(stored.cloned()));
             deny.extend(letters);
         }
+        let reads = |grant: Grant| grant.allow & !grant.deny & READ != 0;
+        let is_hidden = |name: &&String| {
+            reads(self.grant(subject, AclResource::Topic, name))
+                && !reads(self.named_grant(subject, name))
+        };
+        deny.extend(self.priorities.keys().filter(is_hidden).cloned());
         let reads_all = |role: &String| built_in(role, AclResource::Topic) & READ != 0;
         if subject.roles.iter().any(reads_all) {
             allow = BTreeSet::from(["*".to_owned()]);

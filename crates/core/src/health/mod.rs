@@ -6,6 +6,7 @@ mod monitor;
 mod queue;
 mod queue_report;
 mod report;
+mod starvation;
 #[cfg(test)]
 mod tests;
 mod withheld;
@@ -14,4 +15,5 @@ pub use monitor::{ConsumerWaits, Lane, Monitor, Sample};
 pub use queue::{Durations, QueueMetrics, QueueTotals};
 pub use queue_report::{Demand, Holdup, QueueReport};
 pub use report::{ConsumerHealth, ConsumerKind, ConsumerProblem, HealthState};
+pub use starvation::PriorityLoad;
 pub use withheld::Withheld;

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use super::crash_loop::CrashLoop;
 use super::growth::Growth;
+use super::starvation::{PriorityLoad, Starvation};
 use super::withheld::Waits;
 use super::{
     ConsumerHealth, ConsumerKind, ConsumerProblem, HealthState, QueueMetrics, QueueReport, Withheld,
 };
-use crate::types::{GroupName, Offset, Partition, TopicId, TopicPartition};
+use crate::types::{GroupName, Offset, Partition, Priority, TopicId, TopicPartition};
 
 /// How long records may wait without progress, beyond the consumer's usual pause.
 const STALL_MS: u64 = 15_000;
@@ -44,6 +45,8 @@ pub struct Lane {
 pub struct Sample {
     /// Its work.
     pub lanes: Vec<Lane>,
+    /// A queue's work by priority.
+    pub priorities: BTreeMap<Priority, PriorityLoad>,
     /// The messages that keep failing, even if others pass.
     pub retried: Vec<String>,
     /// How long a consumer may take for one record.
@@ -115,6 +118,9 @@ struct History {
     is_falling_behind: bool,
     growth: Growth,
     crash_loop: CrashLoop,
+    starvation: Starvation,
+    /// The priority that is the reason for `falling_behind`.
+    starved: Option<Priority>,
     queue: Option<Arc<QueueMetrics>>,
     /// For each lane without a commit, the end of its log at its first sample.
     first_ends: BTreeMap<Option<TopicPartition>, u64>,
@@ -211,6 +217,10 @@ impl History {
                 },
             );
         }
+        if is_halted {
+            sample.priorities.clear();
+        }
+        self.report_starved((!is_partial).then_some(&sample.priorities), now);
         self.oldest_lock_ms = sample.oldest_lock_ms;
         self.failure_warning.clone_from(&sample.failure_warning);
         self.is_held_by_endpoint = sample.is_held_by_endpoint;
@@ -292,6 +302,20 @@ impl History {
             };
             self.conditions.insert(HealthState::Stuck, condition);
         }
+    }
+
+    fn report_starved(&mut self, loads: Option<&BTreeMap<Priority, PriorityLoad>>, now: u64) {
+        let starved = loads.and_then(|it| self.starvation.observe(it, now));
+        self.starved = starved.map(|(priority, since, count)| {
+            let condition = Condition {
+                since,
+                count,
+                partition: None,
+            };
+            self.conditions
+                .insert(HealthState::FallingBehind, condition);
+            priority
+        });
     }
 
     fn track_stalls(&mut self, lanes: &[Lane], is_partial: bool, now: u64) {
@@ -449,6 +473,9 @@ impl Monitor {
                 );
                 problem.endpoint =
                     *kind == ConsumerKind::Subscription && history.is_caused_by_endpoint(*state);
+                if let (HealthState::FallingBehind, Some(priority)) = (state, history.starved) {
+                    return problem.starved(name.as_str(), priority, it.count);
+                }
                 match (state, &history.failure_warning) {
                     (HealthState::Stuck, _) if history.is_blocked => {
                         problem.blocked((*kind, name.as_str()), it.count)

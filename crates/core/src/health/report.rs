@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Holdup, QueueReport};
+use crate::types::Priority;
 
 /// What a health report is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -52,7 +53,7 @@ pub enum HealthState {
     DeadLetters,
     /// Within the last hour, unfinished records were found to be deleted or dropped.
     RecordsLost,
-    /// Records arrive faster than they are finished.
+    /// Records arrive faster than they are finished, or a queue's higher priorities starve a lower one.
     FallingBehind,
     /// Records wait, and no consumer takes them.
     NoConsumers,
@@ -161,6 +162,17 @@ impl ConsumerProblem {
             "{noun} {name} is blocked by an open Kafka transaction, which hides {count} record{plural} in {partition}"
         );
         self.hint = "find it with `pilgrimage transaction list`, and abort it unless its producer will commit".into();
+        self
+    }
+
+    /// Names a priority whose `count` jobs get no worker.
+    pub(super) fn starved(mut self, queue: &str, priority: Priority, count: u64) -> Self {
+        let plural = if count == 1 { "" } else { "s" };
+        self.detail = format!(
+            "queue {queue} starves {count} job{plural} of priority {priority}: only higher priorities have run for {} s",
+            self.duration_ms / 1_000
+        );
+        self.hint = "priorities are strict: add workers or raise the queue's limits, or give those jobs a queue of their own".into();
         self
     }
 

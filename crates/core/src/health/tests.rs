@@ -74,6 +74,43 @@ fn waiting_for_a_limit_is_no_stall_but_can_fall_behind() {
 }
 
 #[test]
+fn a_priority_starves_only_while_higher_ones_run_and_it_does_not() {
+    use crate::types::Priority::{High, Low};
+    let sample = |high: u64, low: u64| {
+        let load = |finished| PriorityLoad {
+            finished,
+            ready: 3,
+            in_flight: 0,
+        };
+        Sample {
+            priorities: [(High, load(high)), (Low, load(low))].into(),
+            is_limited: true,
+            ..working(high + low, 6)
+        }
+    };
+    let seen = changes(200, |at| sample(at, at / 100));
+    let starving = [
+        (60, FallingBehind, 60),
+        (100, Healthy, 0),
+        (160, FallingBehind, 60),
+    ];
+    assert_eq!(seen[1..4], starving);
+    for (high, low) in [(1, 1), (0, 1), (0, 0)] {
+        let seen = changes(200, |at| sample(high * at, low * at));
+        assert_eq!(seen, [(0, Healthy, 0)]);
+    }
+    let observe = |monitor: Monitor, at: u64| {
+        let samples = vec![(ConsumerKind::Queue, "q".parse().unwrap(), sample(at, 0))];
+        monitor.observe(samples, at * 1000)
+    };
+    let monitor = [0, 70].into_iter().fold(Monitor::default(), observe);
+    assert_eq!(
+        monitor.report(70_000).next().unwrap().problems[0].detail,
+        "queue q starves 3 jobs of priority low: only higher priorities have run for 70 s"
+    );
+}
+
+#[test]
 fn a_commit_interval_is_learned_but_an_outage_is_not() {
     let seen = changes(800, |at| working(at.min(600) / 60, 5));
     assert_eq!(seen[2..], [(60, Healthy, 0), (680, Stuck, 80)]);

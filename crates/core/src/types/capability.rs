@@ -47,6 +47,7 @@ capabilities! {
     10 KeptAppendTimes  "Compacted batches that say that all their records have the append time of their header."
     10 LetterSources    "The topics whose dead letters or results a topic holds, and the request that finds those of earlier ones."
     10 OrderedGrowth    "The request for the queues with `key_ordered` that keep a topic from growing."
+    10 Priorities       "The mark of a priority's topic, what follows from it in the metadata, and the request whether a queue takes that priority."
     10 RejectedStacks   "The request that rejects jobs once their stack traces have room."
     10 ReserveWrites    "A forwarded append of progress or dead letters may take a part of the disk's reserve."
     10 UnfinishedWork   "The request for what retention and compaction must keep for each queue."

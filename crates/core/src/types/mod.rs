@@ -17,6 +17,7 @@ pub mod limits;
 pub mod memory;
 mod name;
 mod position;
+mod priority;
 mod secret;
 mod settings;
 mod tier;
@@ -44,6 +45,7 @@ pub use name::{BrokerId, GroupName, InvalidName, TopicName};
 pub use position::{
     FetchPosition, LeaderEpoch, Offset, Partition, Shape, Timestamp, TopicId, TopicPartition,
 };
+pub use priority::{Priority, PriorityTopic};
 pub use secret::Secret;
 pub use settings::{
     Acks, COPIES, Compression, Durability, InvalidSettings, ReadReplica, TimestampType, TopicPatch,

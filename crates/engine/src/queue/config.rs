@@ -36,7 +36,11 @@ impl Queue {
         QueueConfig {
             settings: self.settings.clone(),
             latest_per_key: self.latest_per_key,
-            fairness: self.fairness,
+            // Nobody has configured the topics of priorities.
+            fairness: Fairness {
+                has_urgent: !self.urgent.is_empty(),
+                ..self.fairness
+            },
             urgent: self.urgent.clone(),
         }
     }

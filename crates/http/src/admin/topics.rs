@@ -25,6 +25,7 @@ fn wire(features: &Features, topic: TopicDescription) -> v1::Topic {
     let config = features.topics.topic_config(&topic);
     let (settings, cleanup, tier) = (&topic.settings, config.cleanup, config.tier);
     v1::Topic {
+        priority_of: (features.topics.priority_of(&topic.name)).map(|(base, _)| base.into()),
         name: topic.name,
         id: topic.id.to_string(),
         created_at: topic.created_at.rfc3339(),

@@ -19,7 +19,7 @@ async fn require_topics(
     caller: &Caller,
     queue: &GroupName,
 ) -> Result<(), ApiError> {
-    let topics = app.queues.queue_settings(queue).await?.topics;
+    let topics = app.queues.consumed_topics(queue).await?;
     caller.require_reads(Vec::from_iter(topics)).await?;
     Ok(())
 }

@@ -109,12 +109,13 @@ impl Consumer {
         match self {
             Self::Queue(queue) => {
                 let settings = app.queues.queue_settings(&queue).await?;
+                let topics = app.queues.with_priorities(&queue, settings.topics);
                 let read = match purpose {
                     Purpose::ChangeLetters => Vec::from_iter(settings.dead_letter),
-                    Purpose::List | Purpose::Cancel => settings.topics.iter().cloned().collect(),
+                    Purpose::List | Purpose::Cancel => topics.iter().cloned().collect(),
                 };
                 caller.require_reads(read).await?;
-                Ok((app.consumers.queue_messages(queue), settings.topics))
+                Ok((app.consumers.queue_messages(queue), topics))
             }
             Self::Subscription(name) => {
                 let operation = match purpose {

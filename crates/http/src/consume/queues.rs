@@ -33,7 +33,7 @@ use crate::extract::{
 };
 use crate::jobs::level_header;
 use crate::schemas::ValuesHeader;
-use crate::warnings::{TIMEOUT_IN_QUERY, Warning};
+use crate::warnings::{KEYS_BY_TOPIC, TIMEOUT_IN_QUERY, Warning};
 use pilgrimage_api::v1::{
     self, AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, DeadLetters, DryRunAction,
     Problem, QueueCounts, QueueExits, QueueList, QueuePartition, QueuePatch, QueueSettings,
@@ -44,7 +44,7 @@ use pilgrimage_broker::{
     Acquire, Authenticated, GroupError, ListedQueue, Message, QueueChange, TopicError,
 };
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::types::{Code, GroupName, TopicName, limits};
+use pilgrimage_core::types::{Code, GroupName, Priority, TopicName, limits};
 use pilgrimage_engine::queue::{Action, Settings, Token};
 use pilgrimage_render::Decoded;
 use pilgrimage_render::json_out::{Layout, put, put_stored};
@@ -112,7 +112,7 @@ pub(crate) async fn put_queue(
     Group(queue): Group,
     caller: Caller,
     request: Request,
-) -> Result<(StatusCode, axum::Json<v1::Queue>), ApiError> {
+) -> Result<(StatusCode, Warning, axum::Json<v1::Queue>), ApiError> {
     let body = json_body(request, &app.shared).await?;
     let body = body.as_deref().unwrap_or(b"{}");
     let patch = settings::queue_patch(body)?;
@@ -124,7 +124,10 @@ pub(crate) async fn put_queue(
             Some(false) => StatusCode::OK,
             None => continue,
         };
-        return Ok((status, axum::Json(details(&app, &queue).await?)));
+        let described = details(&app, &queue).await?;
+        let has_priorities = !described.urgent.is_empty() || described.ready_by_priority.is_some();
+        let warning = Warning::when(described.latest_per_key && has_priorities, KEYS_BY_TOPIC);
+        return Ok((status, warning, axum::Json(described)));
     }
     Err(ApiError::new(
         Code::Overloaded,
@@ -231,6 +234,28 @@ pub(crate) fn counts_of(queue: &ListedQueue) -> QueueCounts {
     sum(queue.partitions.iter().map(counts))
 }
 
+/// None unless the queue consumes the topic of a priority.
+fn ready_by_priority(
+    app: &AdmittedApp,
+    queue: &GroupName,
+    partitions: &[pilgrimage_broker::QueuePartition],
+    urgent: &[String],
+) -> Option<v1::PriorityCounts> {
+    let (mut ready, mut has_any) = (v1::PriorityCounts::default(), false);
+    for at in partitions {
+        let own = app.queues.priority_in(queue, &at.topic);
+        let is_urgent = urgent.iter().any(|it| it == at.topic.as_str());
+        has_any |= own.is_some();
+        *match own.or(is_urgent.then_some(Priority::High)) {
+            Some(Priority::Critical) => &mut ready.critical,
+            Some(Priority::High) => &mut ready.high,
+            Some(Priority::Normal) | None => &mut ready.normal,
+            Some(Priority::Low) => &mut ready.low,
+        } += counts(at).ready;
+    }
+    has_any.then_some(ready)
+}
+
 pub(super) async fn details(app: &AdmittedApp, name: &GroupName) -> Result<v1::Queue, ApiError> {
     let described = app.queues.describe_queue(name).await?;
     let settings = &described.settings;
@@ -269,6 +294,7 @@ pub(super) async fn details(app: &AdmittedApp, name: &GroupName) -> Result<v1::Q
             keep_unfinished: settings.keep_unfinished,
         },
         counts: total,
+        ready_by_priority: ready_by_priority(app, name, &described.partitions, &controls.urgent),
         partitions,
         latest_per_key,
         fair: controls.fair,
@@ -706,18 +732,19 @@ pub(crate) async fn redrive(
 ) -> Result<RedriveResponse, ApiError> {
     let (max, portion) = (request.max.unwrap_or(REDRIVEN), portion(&headers)?);
     let settings = app.queues.queue_settings(&queue).await?;
+    let topics = app.queues.with_priorities(&queue, settings.topics);
     if caller.user().is_some() {
         caller
             .require_reads(Vec::from_iter(settings.dead_letter))
             .await?;
-        for topic in &settings.topics {
+        for topic in &topics {
             caller
                 .require(Operation::Write, Resource::Topic(topic.clone()))
                 .await?;
         }
     }
     // No worker would get a copy in another topic, and a producer to the dead-letter topic can forge a letter.
-    let may_write = |topic: &TopicName| settings.topics.contains(topic);
+    let may_write = |topic: &TopicName| topics.contains(topic);
     let permit = Authenticated::redrive_permit(caller.user(), may_write);
     let redriven = app
         .dead_letters

@@ -86,7 +86,7 @@ pub(crate) async fn list_jobs(
         Err(error) if is_search && error.code() == Code::GroupNotFound => defaults(&queue)?,
         settings => settings?,
     };
-    let topics = Vec::from_iter(settings.topics.iter().cloned());
+    let topics = Vec::from_iter(app.queues.with_priorities(&queue, settings.topics.clone()));
     match is_search {
         true => caller.require_jobs(topics, results_topic(&queue)?).await?,
         false => caller.require_reads(topics).await?,

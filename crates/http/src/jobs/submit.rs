@@ -36,7 +36,7 @@ use pilgrimage_broker::jobs::{JobEndings, JobLabels, results_topic};
 use pilgrimage_broker::{Once, Produce};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::{JOB_EXPIRES, JOB_UNIQUE, partition_for_key};
-use pilgrimage_core::types::{GroupName, Partition, TopicName, limits};
+use pilgrimage_core::types::{GroupName, Partition, Priority, TopicName, limits};
 use pilgrimage_render::json_out::put;
 
 /// The new jobs of one request, and also its earlier ones.
@@ -51,6 +51,10 @@ pub(crate) struct SubmitParams {
     wait: Option<String>,
     /// One of the queue's topics; absent = that of the queue's name.
     topic: Option<String>,
+    /// The priority of the new jobs; not together with `topic`. `normal` is the topic of the queue's name. The others are
+    /// `QUEUE.critical`, `QUEUE.high` and `QUEUE.low`, which appear on first use, with that topic's rights and settings.
+    #[param(inline)]
+    priority: Option<Priority>,
     /// Stores JSON keys and values in the wire format of the subjects that the topic is bound to.
     #[serde(default)]
     #[param(required = false)]
@@ -100,6 +104,7 @@ fn parse_ids(list: &RawValue) -> Result<Vec<JobId>, ApiError> {
     responses(
         (status = 200, description = "One object on each line", body = JobLine, content_type = "application/x-ndjson"),
         (status = 400, description = "The queue does not consume the topic, or a job is invalid", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The queue or the cluster level takes no priorities, or an unrelated topic has the name that the priority needs", body = Problem, content_type = "application/problem+json"),
         (status = 422, description = "This key was used for a different request", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn submit_jobs(
@@ -115,6 +120,12 @@ pub(crate) async fn submit_jobs(
     let wait = params.wait.as_deref().map(wait).transpose()?;
     let wait = wait.unwrap_or_default();
     let topic = TopicName::try_from(params.topic.as_deref().unwrap_or(queue.as_str()))?;
+    if params.topic.is_some() && params.priority.is_some() {
+        return Err(ApiError::invalid(
+            "priority chooses the topic, so give only one of priority and topic",
+        ));
+    }
+    let priority = params.priority.filter(|it| *it != Priority::Normal);
     expect_json(&parts.headers)?;
     let (bytes, body_share) =
         (app.read_body(&parts.headers, body, limits::JSON_BODY_BYTES)).await?;
@@ -123,7 +134,9 @@ pub(crate) async fn submit_jobs(
     let earlier = ids.map_or(Ok(Vec::new()), parse_ids)?;
     let jobs = jobs.map(|it| bytes.slice_ref(it.get().as_bytes()));
     let new = match jobs {
-        Some(list) => NewJobs::check(&app, &caller, (&queue, topic), &parts, list).await?,
+        Some(list) => {
+            NewJobs::check(&app, &caller, (&queue, topic, priority), &parts, list).await?
+        }
         None => None,
     };
     let follows_new = new.as_ref().filter(|_| !wait.is_zero());
@@ -241,6 +254,26 @@ async fn prepare_terms(
     Ok(true)
 }
 
+/// The topic of a priority, for a caller that may write its `base`.
+async fn admit_priority(
+    app: &AdmittedApp,
+    caller: &Caller,
+    queue: &GroupName,
+    base: &TopicName,
+    priority: Priority,
+) -> Result<TopicName, ApiError> {
+    app.jobs.require_priorities().await?;
+    let topic = priority.topic(base.as_str())?;
+    // A deny on its own name also counts before it exists.
+    let resource = Resource::Topic(topic.clone());
+    if (caller.user()).is_some_and(|it| it.is_denied(Operation::Write, &resource)) {
+        caller.require(Operation::Write, resource).await?;
+    }
+    app.jobs.admit(queue, base, caller.user()).await?;
+    app.jobs.admit_priority(queue, base, &topic).await?;
+    Ok(topic)
+}
+
 /// The jobs of a request that its caller may submit.
 struct NewJobs {
     topic: TopicName,
@@ -265,7 +298,7 @@ impl NewJobs {
     async fn check(
         app: &AdmittedApp,
         caller: &Caller,
-        (queue, topic): (&GroupName, TopicName),
+        (queue, topic, priority): (&GroupName, TopicName, Option<Priority>),
         parts: &Parts,
         list: Bytes,
     ) -> Result<Option<Self>, ApiError> {
@@ -290,7 +323,13 @@ impl NewJobs {
             ));
         }
         caller.require_write(&app.features, &topic).await?;
-        app.jobs.admit(queue, &topic, caller.user()).await?;
+        let topic = match priority {
+            Some(priority) => admit_priority(app, caller, queue, &topic, priority).await?,
+            None => {
+                app.jobs.admit(queue, &topic, caller.user()).await?;
+                topic
+            }
+        };
         place_list_by_key(app, &topic, &mut records, &list).await?;
         records.iter_mut().for_each(|it| common.add_to(&mut it.1));
         let has_terms = prepare_terms(app, (queue, &topic), &mut records).await?;

@@ -97,8 +97,8 @@ impl Authenticated {
         let topics = match &reset.topic {
             Some(topic) => vec![topic.clone()],
             None => {
-                let settings = self.access.queues.queue_settings(queue).await;
-                Vec::from_iter(settings.map_err(AccessError::Broker)?.topics)
+                let topics = self.access.queues.consumed_topics(queue).await;
+                Vec::from_iter(topics.map_err(AccessError::Broker)?)
             }
         };
         Ok(self.authorize_reads(topics).await?)
@@ -141,8 +141,7 @@ impl Authenticated {
         match (presence.map_err(AccessError::Broker)?, made) {
             (Presence::Settled(settings), _)
             | (Presence::Provisional(QueueConfig { settings, .. }), None) => {
-                self.authorize_reads(Vec::from_iter(settings.topics))
-                    .await?
+                self.authorize_consumed(queue, settings.topics).await?
             }
             (presence, Some(brought)) => {
                 // Consumers may create a queue by using it, and with it a new dead-letter topic of its own name.
@@ -159,6 +158,7 @@ impl Authenticated {
                         && !directory.rights.denies_new_topic(subject, topic.as_str())
                 });
                 self.authorize_queue(&settings).await?;
+                self.authorize_consumed(queue, settings.topics).await?;
             }
             (Presence::Deleted(_) | Presence::Missing, None) => {}
         }
@@ -205,9 +205,17 @@ impl Authenticated {
             .uncommitted_settings(queue)
             .await
             .map_err(AccessError::Broker)?;
-        Ok(self
-            .authorize_reads(Vec::from_iter(settings.topics))
-            .await?)
+        Ok(self.authorize_consumed(queue, settings.topics).await?)
+    }
+
+    /// Checks `read` on the topics that a queue's settings name, and on those of its priorities.
+    async fn authorize_consumed(
+        &self,
+        queue: &GroupName,
+        named: BTreeSet<TopicName>,
+    ) -> Result<(), AuthError> {
+        let topics = self.access.queues.with_priorities(queue, named);
+        self.authorize_reads(Vec::from_iter(topics)).await
     }
 
     /// Decides by `is_own` whether a dead letter goes back to a topic, and then counts its bytes for `user`.

@@ -160,7 +160,10 @@ impl Access {
         let has_same_letters = !rights.denies_reads()
             || (is_unchanged(Catalog::LETTER_SOURCES)
                 && (rights.letter_topics()).all(|it| catalog.has_letter_sources(it)));
-        if is_unchanged(directory::REVISION) && is_unchanged(SESSION_KEY) && has_same_letters {
+        let has_same_priorities = is_unchanged(Catalog::PRIORITY_TOPICS)
+            && (rights.priority_topics()).all(|it| catalog.is_priority_topic(it));
+        let has_same_topics = has_same_letters && has_same_priorities;
+        if is_unchanged(directory::REVISION) && is_unchanged(SESSION_KEY) && has_same_topics {
             cached.store(Arc::new((catalog.clone(), known.1.clone())));
             return known.1.clone();
         }
@@ -178,6 +181,9 @@ impl Access {
             for sources in catalog.all_letter_sources() {
                 directory.rights.add_letter_sources(sources);
             }
+        }
+        for mark in catalog.all_priority_topics() {
+            directory.rights.add_priority_topic(&mark);
         }
         if catalog.get(SESSION_KEY).is_some() {
             let key = self.node.keyring().session_key(catalog);

@@ -11,7 +11,7 @@ use crate::coordinators::coordinator_request;
 use crate::queues::{QueuePartition, find};
 use pilgrimage_core::health::{HealthState, Holdup, Lane, QueueMetrics, Sample};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::GroupName;
+use pilgrimage_core::types::{GroupName, Priority};
 use pilgrimage_engine::queue::{Counts, Settings};
 
 /// Returns the messages that keep failing, and how many wait behind delayed ones.
@@ -107,6 +107,14 @@ impl Consumers {
             lane.finished += at.standing.done.0;
             lane.backlog += at.unseen();
             let standing = &at.standing;
+            let priority = self.queues.priority_in(queue, &at.topic);
+            let load = (sample
+                .priorities
+                .entry(priority.unwrap_or(Priority::Normal)))
+            .or_default();
+            load.finished += standing.done.0 + standing.counts.finished_ahead;
+            load.ready += at.unseen() + standing.counts.waiting;
+            load.in_flight += standing.counts.in_flight;
             sample
                 .positions
                 .push((standing.topic, standing.partition, standing.done));

@@ -106,7 +106,10 @@ impl Consumers {
     ) -> Result<Vec<OffsetReset>, GroupError> {
         let described = self.queues.describe_queue(queue).await?;
         if let Some(topic) = &reset.topic
-            && !described.settings.topics.contains(topic)
+            && !(self
+                .queues
+                .with_priorities(queue, described.settings.topics))
+            .contains(topic)
         {
             return Err(GroupError::NotItsTopic {
                 queue: queue.clone(),

@@ -49,9 +49,15 @@ impl From<CatalogError> for TopicSchemaError {
     }
 }
 
+/// The entry of a topic's binding. The topic of a priority has that of its base, unless it has its own.
+fn stored_binding(catalog: &Catalog, topic: TopicId) -> Option<&Arc<str>> {
+    let inherited = || catalog.topic_entry(catalog.priority_topic(topic)?.base, TOPIC_SCHEMA);
+    catalog.topic_entry(topic, TOPIC_SCHEMA).or_else(inherited)
+}
+
 /// The binding of a topic; empty if it has none.
 pub(super) fn binding(catalog: &Catalog, topic: TopicId) -> TopicSchema {
-    let entry = catalog.topic_entry(topic, TOPIC_SCHEMA);
+    let entry = stored_binding(catalog, topic);
     let parsed = entry.and_then(|json| serde_json::from_str(json).ok());
     parsed.unwrap_or_default()
 }
@@ -210,6 +216,6 @@ impl Enforcement {
     /// Whether a topic is bound to a subject, as far as this node knows.
     pub(crate) fn has_schema(&self, topic: TopicId) -> bool {
         let catalog = self.node.store().catalog();
-        !catalog.is_empty() && catalog.topic_entry(topic, TOPIC_SCHEMA).is_some()
+        !catalog.is_empty() && stored_binding(&catalog, topic).is_some()
     }
 }

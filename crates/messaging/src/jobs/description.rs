@@ -43,6 +43,7 @@ impl FollowedJob {
         let (status, now) = (self.status(), self.jobs.node.now());
         let mut job = state::describe(self.id.clone(), &self.origin, status, now);
         state::add_history(&mut job, status);
+        job.priority = self.jobs.priority_of(&self.id);
         job.result = self.result.clone();
         job.successor = self.awaited_successor().map(|it| it.0);
         job

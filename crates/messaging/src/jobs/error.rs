@@ -23,6 +23,14 @@ pub enum JobError {
         "there is no queue {0} that consumes topic {1}, and you may not create one; create it first, with `pilgrimage queue set {0} --topic {1}`"
     )]
     NoQueueFor(GroupName, TopicName),
+    #[error(
+        "queue {0} {1}, so it takes no priorities: a job would not replace those of its key with another priority. Unique jobs do that"
+    )]
+    NoPriorities(GroupName, &'static str),
+    #[error(
+        "queue {0} needs topic {1} for that priority, but another topic has that name; delete that one, or choose another priority"
+    )]
+    UnrelatedTopic(GroupName, TopicName),
     #[error("a result is stored, but {0} does not have it yet; try again shortly")]
     Uncopied(TopicName),
     #[error("{0} has no leader that could store the result; try again shortly")]
@@ -111,6 +119,8 @@ impl JobError {
             Self::Uncopied(_) => Code::AckTimeout,
             Self::TooScattered(_) => Code::LimitReached,
             Self::ConsumesResults(_)
+            | Self::NoPriorities(..)
+            | Self::UnrelatedTopic(..)
             | Self::NotRetryable(_)
             | Self::EndingForgotten(_)
             | Self::LetterHandled(_)

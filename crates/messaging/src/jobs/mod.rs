@@ -14,6 +14,7 @@ mod followed;
 mod list;
 mod locate;
 mod operations;
+mod priorities;
 pub(crate) mod requests;
 mod results_topic;
 mod retry;

@@ -103,7 +103,9 @@ impl Jobs {
                 at.offset.0,
                 stored.timestamp.0,
             );
-            state::describe(id, &Origin::of(&stored), Some(status), self.node.now())
+            let mut job = state::describe(id, &Origin::of(&stored), Some(status), self.node.now());
+            job.priority = self.priority_of(&job.id);
+            job
         }))
     }
 }

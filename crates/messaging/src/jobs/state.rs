@@ -64,6 +64,7 @@ pub(super) fn describe(
                 ended: total,
             }),
         successor: None,
+        priority: None,
         task: origin.labels.task.as_deref().map(str::to_owned),
         key: key.text,
         key_base64: key.base64,

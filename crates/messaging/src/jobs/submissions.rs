@@ -14,6 +14,14 @@ use pilgrimage_core::types::{Capability, GroupName, TopicName};
 const LOCAL_PRESENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Jobs {
+    /// How long a submission waits for its queue's coordinator.
+    pub(super) fn patience(&self, queue: &GroupName) -> Duration {
+        match self.coordinators.is_here(queue) {
+            true => LOCAL_PRESENCE_TIMEOUT,
+            false => self.node.options().cluster.round_trip.get() * 5 / 2,
+        }
+    }
+
     /// Refuses a topic whose records the queue would never run, and creates a missing queue. `user` may write the topic.
     /// Jobs are taken unchecked while the queue's coordinator is unavailable.
     #[boxed]
@@ -23,11 +31,7 @@ impl Jobs {
         topic: &TopicName,
         user: Option<&Authenticated>,
     ) -> Result<(), JobError> {
-        let limit = match self.coordinators.is_here(queue) {
-            true => LOCAL_PRESENCE_TIMEOUT,
-            false => self.node.options().cluster.round_trip.get() * 5 / 2,
-        };
-        let reading = tokio::time::timeout(limit, self.queues.presence(queue));
+        let reading = tokio::time::timeout(self.patience(queue), self.queues.presence(queue));
         let mut presence = match reading.await {
             Ok(Ok(presence)) => presence,
             Ok(Err(error @ GroupError::Denied(Denial::IsGroup(_)))) => return Err(error.into()),

@@ -234,7 +234,7 @@ impl Objects {
                 }
                 SubjectState::Queue(queue) => {
                     counted.follow(&queue.settings().topics, cost::QUEUE_PARTITION);
-                    queue_cost(queue.settings(), &context.topics)
+                    cost_of_queue_over(queue.followed().map(|(_, partitions)| partitions))
                         + queue.cancellation_bytes()
                         + queue.replay_bytes()
                         + queue.former_bytes()

@@ -85,8 +85,9 @@ impl Configure {
         let mut queue = Queue::new(generation, settings, &Topics::new(), &[])?
             .with_latest_per_key(latest_per_key)
             .with_outcomes();
+        queue.set_priority_topics(context.priority_topics(&self.queue));
         if let Some(remains) = &remains {
-            self.check_inheritance(remains, &topics)?;
+            self.check_inheritance(&queue, remains, &topics)?;
             queue.inherit(remains);
         }
         queue.store_exits(exits);
@@ -105,9 +106,14 @@ impl Configure {
     }
 
     /// Refuses to continue a deleted queue where it could only skip messages, or deliver finished ones.
-    fn check_inheritance(&self, remains: &Queue, topics: &Topics) -> Result<(), Denial> {
-        let wanted = self.change.settings.topics.iter();
-        let wanted = Vec::from_iter(wanted.filter_map(|it| Some(topics.get(it)?.id)));
+    fn check_inheritance(
+        &self,
+        new: &Queue,
+        remains: &Queue,
+        topics: &Topics,
+    ) -> Result<(), Denial> {
+        let wanted = new.consumed(new.settings());
+        let wanted = Vec::from_iter(wanted.iter().filter_map(|it| Some(topics.get(it)?.id)));
         let is_needed = |at: &Position| {
             let is_past = |start: &Position| {
                 (start.topic, start.partition) == (at.topic, at.partition)
@@ -241,6 +247,11 @@ impl Queues {
             .map_err(GroupError::Denied)?;
         Settings::check_name(queue)
             .map_err(|invalid| GroupError::Denied(Refusal::Settings(invalid).into()))?;
+        let letters = change.settings.dead_letter.as_ref();
+        if letters.is_some_and(|it| self.priority_in(queue, it).is_some()) {
+            let why = "must not be the topic of one of the queue's priorities";
+            return Err(GroupError::Denied(super::refuse("dead_letter", why)));
+        }
         if !request.only_make {
             self.check_topic_change(queue, &change.settings.topics, start)
                 .await?;
@@ -283,7 +294,8 @@ impl Queues {
         start: From,
     ) -> Result<Option<bool>, GroupError> {
         self.check_request(&request, start).await?;
-        let names = Vec::from_iter(&request.change.settings.topics);
+        let names = self.with_priorities(&request.queue, request.change.settings.topics.clone());
+        let names = Vec::from_iter(&names);
         let missing = self.topics.plan_missing(&names).await?;
         if let (From::Offset(asked @ Offset(1..)), Some(topic)) = (start, missing.values().next()) {
             let (partition, end) = (topic.name_of(Partition(0)), Offset::ZERO);

@@ -60,7 +60,8 @@ impl Queues {
             Err(error) if error.code() == Code::GroupNotFound => return Ok(()),
             Err(error) => return Err(error),
         };
-        self.check_return(queue, &(topics - &current), start).await
+        let added = self.with_priorities(queue, topics - &current);
+        self.check_return(queue, &added, start).await
     }
 
     async fn check_return(

@@ -30,12 +30,17 @@ pub(super) fn reconfigure(
     starts: &[Position],
 ) -> Result<(), Denial> {
     let (topics, now) = (context.topics.clone(), context.now);
-    let current = find(context, &name)?.settings();
+    let queue = find(context, &name)?;
+    let current = queue.settings();
     let extents = if current.dead_letter.is_some() && settings.dead_letter.is_none() {
         vec![Extent::All]
     } else {
-        let removed = current.topics.difference(&settings.topics);
-        Vec::from_iter(removed.filter_map(|it| Some(Extent::Topic(topics.get(it)?.id))))
+        let removed = &queue.consumed(current) - &queue.consumed(&settings);
+        Vec::from_iter(
+            removed
+                .iter()
+                .filter_map(|it| Some(Extent::Topic(topics.get(it)?.id))),
+        )
     };
     check_copied(context, &name, &extents)?;
     let keeps_finished = name.subscription().is_none();
@@ -169,9 +174,10 @@ impl Queues {
     ) -> Result<Option<bool>, GroupError> {
         let queue = [request.queue.clone()];
         if !request.only_make
-            && let Ok(current) = self.queue_settings(&queue[0]).await
+            && let Ok(current) = self.consumed_topics(&queue[0]).await
         {
-            for removed in &current.topics - &request.change.settings.topics {
+            let kept = self.with_priorities(&queue[0], request.change.settings.topics.clone());
+            for removed in &current - &kept {
                 self.topics.report_bounds(&removed, &queue).await;
             }
         }

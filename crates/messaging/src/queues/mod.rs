@@ -28,6 +28,7 @@ pub(super) mod message_error;
 mod message_reader;
 mod moved_keys;
 pub(super) mod oldest_due;
+pub(super) mod priorities;
 mod read_failures;
 pub(super) mod read_settings;
 pub mod record_cursor;
@@ -218,6 +219,7 @@ fn set_filtered(
 impl Reserve {
     fn choose(self, context: &mut Context<'_>) -> Result<Result<Reservation, Nothing>, Denial> {
         let (now, wall) = (context.now, context.wall);
+        priorities::adopt(context, &self.queue)?;
         let deaths = match self.uncounted {
             true => Vec::new(),
             false => find(context, &self.queue)?.end_overdue(now, wall),
@@ -240,7 +242,7 @@ impl Reserve {
         let unparked = queue.unpark(now, wall);
         tuning::report(RarePath::Unparking, || !unparked.is_empty());
         let reserved = match (self.uncounted, self.runs) {
-            // An urgent message may have come since the queue last heard where its logs end.
+            // A message of a higher priority may have come since the queue last heard where its logs end.
             _ if lacks_ends && queue.fairness().has_urgent => None,
             // So may a newer job of a unique name.
             _ if lacks_ends && queue.merges_names() => None,

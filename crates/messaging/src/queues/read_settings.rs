@@ -60,7 +60,7 @@ impl Queues {
 
     /// Whether `source` or another topic of the queue is untiered. The others do not count while they are unknown.
     pub(crate) async fn has_untiered(&self, queue: &GroupName, source: &TopicName) -> bool {
-        let others = self.queue_settings(queue).await.map(|it| it.topics);
+        let others = self.consumed_topics(queue).await;
         let others = others.unwrap_or_default();
         let topics = others.iter().chain([source]);
         let mut topics = topics.filter_map(|name| self.node.find_topic(name));

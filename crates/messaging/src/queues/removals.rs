@@ -26,8 +26,8 @@ impl Queues {
         queue: &GroupName,
         kept: &BTreeSet<TopicName>,
     ) -> Result<Vec<Loss>, GroupError> {
-        let removed = match self.queue_settings(queue).await {
-            Ok(current) => &current.topics - kept,
+        let removed = match self.consumed_topics(queue).await {
+            Ok(current) => &current - &self.with_priorities(queue, kept.clone()),
             Err(error) if error.code() == Code::GroupNotFound => BTreeSet::new(),
             Err(error) => return Err(error),
         };

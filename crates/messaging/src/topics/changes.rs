@@ -388,6 +388,12 @@ impl Topics {
     pub async fn delete_topic_with(&self, name: &TopicName, force: bool) -> Result<(), TopicError> {
         let topic = self.node.existing_topic(name).await?;
         self.release_queues(name, topic.entry.id, force).await?;
+        // The metadata deletes them with it.
+        for name in self.priority_topics(name.as_str()) {
+            if let Some(topic) = self.node.find_topic(&name) {
+                self.release_queues(&name, topic.entry.id, force).await?;
+            }
+        }
         let delete = Command::DeleteTopic {
             name: name.clone(),
             id: topic.entry.id,

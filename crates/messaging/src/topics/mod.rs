@@ -5,6 +5,7 @@ pub(crate) mod growth;
 mod health;
 pub(crate) mod letters;
 mod mirrors;
+mod priorities;
 mod rehearsal;
 pub(crate) mod reminders;
 pub(crate) mod sqs;

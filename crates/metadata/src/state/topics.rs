@@ -96,7 +96,10 @@ impl State {
         let TopicConfig {
             settings, cleanup, ..
         } = config.with(&whole)?;
-        let tier = self.view.catalog.tier_after(topic.id, &tier, &cleanup)?;
+        let (tier_patch, tier) = (
+            tier,
+            self.view.catalog.tier_after(topic.id, &tier, &cleanup)?,
+        );
         self.admit_partitions(asked - current)?;
         let places = self.places(&settings, asked - current)?;
         let min_before = topic.settings.min_insync_replicas;
@@ -121,6 +124,16 @@ impl State {
             self.min_insync_changed(&topic, min_before, changes);
         }
         self.add_partitions(topic.id, current, places, Some(at), changes);
+        // Each topic grows by itself, because that depends on its own backlog.
+        let shared = TopicPatch {
+            partitions: None,
+            ..patch.clone()
+        };
+        for name in self.view.priority_topics(name.as_str()) {
+            // It refuses the change only if it was given settings of its own that contradict it.
+            let further = (CleanupPatch::default(), tier_patch);
+            let _ = self.alter_topic(&name, &shared, further, at, changes);
+        }
         Ok(Applied::TopicAltered(topic))
     }
 
@@ -148,6 +161,11 @@ impl State {
             Some(topic) if topic.id == id => topic.settings.partitions,
             _ => return Err(Rejected::TopicNotFound),
         };
+        for name in self.view.priority_topics(name.as_str()) {
+            if let Some(id) = self.view.topic(&name).map(|it| it.id) {
+                self.delete_topic(&name, id, at, changes)?;
+            }
+        }
         let topics = Arc::make_mut(&mut self.view.topics);
         topics.by_name.remove(name);
         topics.by_id.remove(&id);

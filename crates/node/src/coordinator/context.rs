@@ -1,5 +1,6 @@
 //! The coordinator's state, as one request sees it.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use super::logged::Logged;
 use super::state::{Entry, State, SubjectState};
 use super::transaction::Transaction;
 use super::wakeups::Visits;
-use pilgrimage_core::types::{GroupName, LeaderEpoch, Timestamp};
+use pilgrimage_core::types::{GroupName, LeaderEpoch, Timestamp, TopicName};
 use pilgrimage_engine::group::Topics;
 use pilgrimage_engine::queue::{Change, ParkingBudget, Queue};
 use pilgrimage_metadata::View;
@@ -58,6 +59,11 @@ impl Context<'_> {
     /// The cluster's metadata.
     pub fn view(&self) -> Arc<View> {
         self.view.clone()
+    }
+
+    /// The topics that exist for the priorities of a queue of this name.
+    pub fn priority_topics(&self, queue: &GroupName) -> BTreeSet<TopicName> {
+        self.view.priority_topics(queue.as_str())
     }
 
     /// The state of a subject.

@@ -255,6 +255,7 @@ impl<'a> Leader<'a> {
         };
         let topics = view.topics().map(|it| (it.name.clone(), shape(it)));
         replica.topics = Arc::new(topics.collect());
+        self.state.set_priority_topics(&view);
         replica.seen = view;
         self.state.topics_changed(&replica.topics, replica.now())
     }

@@ -295,6 +295,16 @@ impl State {
         }
     }
 
+    /// Tells each queue the topics of its priorities, which it follows in [`topics_changed`](Self::topics_changed).
+    pub(super) fn set_priority_topics(&mut self, view: &pilgrimage_metadata::View) {
+        for (subject, stored) in self.subjects.live.range_mut(..TRANSACTIONS) {
+            if let (Subject::Group(name), SubjectState::Queue(queue)) = (subject, &mut stored.value)
+            {
+                queue.set_priority_topics(view.priority_topics(name.as_str()));
+            }
+        }
+    }
+
     /// What it means for each subject that these topics exist and no others.
     pub(super) fn topics_changed(&mut self, topics: &Topics, now: u64) -> Vec<(Subject, Entry)> {
         let groups = self.subjects.live.range_mut(..TRANSACTIONS);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::unfinalized::Unfinalized;
 use crate::support::api::Api;
 use crate::support::caller::{Caller, Reply};
-use crate::support::jobs::{JOBS, RESULTS, all_stored, complete, record, stored, take};
+use crate::support::jobs::{JOBS, RESULTS, all_stored, complete, numbered, record, stored, take};
 use crate::support::released::{
     assert_fields, assert_logs_valid, assert_partitions, assert_topics, extract, is_younger, list,
     sorted, text,
@@ -35,8 +35,13 @@ async fn the_jobs_queue_limits_and_event_ids_of_738ea33_continue() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_jobs_that_738ea33_ran_at_level_8_continue_after_the_upgrade() {
     let cluster = Unfinalized::start("unfinalized-738ea33").await;
-    cluster.finalize();
     let api = Api::of(&cluster.nodes[0]);
+    for (priority, status, said) in [("high", 409, "cluster finalize"), ("normal", 200, "ids")] {
+        let path = format!("/v1/queues/other/jobs?priority={priority}");
+        let reply = api.outcome(Method::POST, &path, &numbered(1), "key").await;
+        reply.failed(status, said);
+    }
+    cluster.finalize();
     for job in list(&cluster.expected["jobs"]) {
         assert_fields(&api.get(&format!("{JOBS}/{}", text(&job["id"]))).await, job);
     }

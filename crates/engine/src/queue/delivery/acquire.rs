@@ -8,6 +8,7 @@ use std::ops::Range;
 use pilgrimage_core::types::{Offset, Partition, Timestamp, TopicId, limits};
 use serde::{Deserialize, Serialize};
 
+use crate::queue::keys::heirs::Heir;
 use crate::queue::parked::Parker;
 use crate::queue::state::agenda::{Agenda, Look, LookKind, Reserved};
 use crate::queue::state::change::Moves;
@@ -98,6 +99,7 @@ pub(crate) struct Choice {
     pub(crate) parker: Parker,
     /// The new messages that are tracked, and leased only by a later look.
     pub(crate) deferred: BTreeSet<u64>,
+    pub(crate) heirs: Vec<Heir>,
     steps: BTreeMap<Step, Ranges>,
     ended: BTreeMap<Outcome, Ranges>,
 }
@@ -423,6 +425,7 @@ impl Queue {
             let lease = self.lease(look.slot.message(offset), until);
             debug_assert!(lease.is_some(), "a message that was just leased is tracked");
             acquiring.leases.extend(lease);
+            self.agenda.missed_turns = 0;
         }
         self.fill_lanes();
         // Otherwise the rebuild indexes them, after the earlier ones of their keys.
@@ -431,6 +434,7 @@ impl Queue {
             parked.into_iter().for_each(|it| editor.index_parked(it));
         }
         if look.kind != LookKind::Tracked {
+            self.edit_reserved(look).pass_turns_on(&choice.heirs);
             self.update_claim();
         }
     }

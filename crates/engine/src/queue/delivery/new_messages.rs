@@ -27,7 +27,7 @@ struct Sorter<'a> {
     room: usize,
     /// How many it may track, including those.
     memory: usize,
-    /// The same for the first message of a lane and for urgent ones, which even a full queue reads.
+    /// The same for the first message of a lane and for preferred ones, which even a full queue reads.
     memory_for_due: usize,
     /// How many it has tracked that wait.
     kept: usize,
@@ -129,9 +129,11 @@ impl Sorter<'_> {
                 .turns
                 .as_ref()
                 .map_or((None, 0), |it| (it.lane_len(key), it.waiting()));
-            let begins_lane = length.unwrap_or(0) == 0 && self.new_lanes.insert(key);
+            let is_first =
+                (agenda.turns.as_ref()).is_none_or(|it| it.begins_lane(key, editor.slot));
+            let begins_lane = is_first && self.new_lanes.insert(key);
             let is_new_key = begins_lane && length.is_none();
-            let is_owed = agenda.has_urgent_room(editor.slot, self.kept + parker.len());
+            let is_owed = agenda.has_preferred_room(editor.slot, self.kept + parker.len());
             let key_fits = is_owed || !is_new_key || self.new_lanes.len() <= agenda.room_for_keys();
             let tracks_few = can_track && 0 < parker.to_track;
             if key_fits && !tracks_few && parker.park_ahead(message, is_new_key) {
@@ -207,7 +209,7 @@ impl PartitionEditor<'_> {
             choice,
             room: self.room_for_new(found, acquiring),
             memory,
-            memory_for_due: self.agenda.room_for_due(),
+            memory_for_due: self.agenda.room_for_due_in(self.slot),
             kept: 0,
             keys: BTreeSet::new(),
             passes_from: may_pass.then_some(passes_from),

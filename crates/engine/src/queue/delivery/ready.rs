@@ -31,6 +31,17 @@ impl Ready {
         self.current.contains(&offset) || self.next.contains(&offset)
     }
 
+    pub(crate) fn is_current(&self, offset: u64) -> bool {
+        self.current.contains(&offset)
+    }
+
+    /// Moves a message from the next round into the current one.
+    pub(crate) fn advance(&mut self, offset: u64) {
+        if self.next.remove(&offset) {
+            self.current.insert(offset);
+        }
+    }
+
     pub(crate) fn insert(&mut self, offset: u64) {
         match self.reserved.remove(&offset) || self.current.contains(&offset) {
             true => self.current.insert(offset),

@@ -241,8 +241,8 @@ impl Queue {
         starts: &[Position],
         now: u64,
     ) -> Result<(Vec<Change>, bool), Refusal> {
-        let removed = self.settings.topics.difference(&settings.topics);
-        let removed = Vec::from_iter(removed.filter_map(|name| Some(topics.get(name)?.id)));
+        let removed = &self.consumed(&self.settings) - &self.consumed(&settings);
+        let removed = Vec::from_iter(removed.iter().filter_map(|name| Some(topics.get(name)?.id)));
         let left = self.leave(|id| removed.contains(&id), false);
         let changes = self.configure(settings, topics, starts, now)?;
         let has_kept = !left.is_empty();

@@ -3,9 +3,12 @@
 //! A key's retries alternate with its first deliveries, so neither waits for a backlog of the other. Retries go in
 //! rounds, as in a plain queue. First deliveries go by offset, and partitions take turns.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
+use pilgrimage_core::types::Priority;
+
+use super::priorities::PREFERRED;
 use crate::queue::parked::SortedSet;
 use crate::queue::{Key, MessageId, Slot};
 
@@ -69,7 +72,8 @@ fn item(key: Key, list: List, at: Location) -> [u64; 2] {
 pub(super) struct Lane {
     pub(super) len: u32,
     pub(super) retries: u32,
-    pub(super) urgent: u32,
+    /// A bit for each preferred priority of which it has a message.
+    priorities: u8,
     /// One of the key's records, usually the next one. If it `is_spread`, the last first delivery.
     pub(super) location: Location,
     /// Whether its messages may be in several regions.
@@ -79,6 +83,10 @@ pub(super) struct Lane {
 }
 
 impl Lane {
+    pub(super) fn has(&self, priority: Priority) -> bool {
+        self.priorities & 1 << priority as u8 != 0
+    }
+
     /// The current round of retries, and the next.
     fn rounds(&self) -> [List; 2] {
         match self.is_round_odd {
@@ -95,22 +103,31 @@ pub(super) struct Lanes {
     /// The first id of each region, and the reverse.
     regions: Vec<MessageId>,
     numbers: BTreeMap<MessageId, u32>,
-    /// The numbers of the urgent topics, and how many of their messages are in lanes.
-    pub(super) urgent_topics: BTreeSet<u32>,
-    pub(super) urgent_len: usize,
+    /// The priorities of the preferred topics, by their numbers.
+    pub(super) preferred: BTreeMap<u32, Priority>,
+    /// How many of their messages are in all lanes, and in that of each key. The latter is no part of a [`Lane`], so that
+    /// other queues do not pay for it.
+    pub(super) preferred_len: [usize; PREFERRED.len()],
+    preferred_of: BTreeMap<(Key, Priority), u32>,
 }
 
 impl Lanes {
     /// Empty lanes.
-    pub(super) fn new(urgent_topics: BTreeSet<u32>) -> Self {
+    pub(super) fn new(preferred: BTreeMap<u32, Priority>) -> Self {
         Self {
-            urgent_topics,
+            preferred,
             ..Self::default()
         }
     }
 
-    pub(super) fn is_urgent(&self, slot: Slot) -> bool {
-        self.urgent_topics.contains(&slot.0)
+    pub(super) fn preference(&self, slot: Slot) -> Option<Priority> {
+        self.preferred.get(&slot.0).copied()
+    }
+
+    /// Whether the key has a message of this partition's priority, or any if that is not preferred.
+    pub(super) fn has_like(&self, lane: &Lane, slot: Slot) -> bool {
+        self.preference(slot)
+            .map_or(0 < lane.len, |it| lane.has(it))
     }
 
     pub(super) fn len(&self) -> usize {
@@ -161,9 +178,11 @@ impl Lanes {
             (lane.location, lane.is_spread) = (at, false);
         }
         lane.is_spread |= lane.location.region != at.region;
-        let urgent = u32::from(self.is_urgent(id.slot));
-        lane.urgent += urgent;
-        self.urgent_len += urgent as usize;
+        if let Some(priority) = self.preference(id.slot) {
+            *self.preferred_of.entry((key, priority)).or_default() += 1;
+            self.preferred_len[priority as usize] += 1;
+            lane.priorities |= 1 << priority as u8;
+        }
         lane.retries += u32::from(list != List::First);
         lane.len += 1;
         self.len += 1;
@@ -173,9 +192,16 @@ impl Lanes {
         let at = self.locate(id);
         let mut lists = [List::First, List::EvenRound, List::OddRound].into_iter();
         if let Some(list) = lists.find(|list| self.items.remove(item(key, *list, at))) {
-            let urgent = u32::from(self.is_urgent(id.slot));
-            lane.urgent -= urgent;
-            self.urgent_len -= urgent as usize;
+            if let Some(priority) = self.preference(id.slot) {
+                self.preferred_len[priority as usize] -= 1;
+                match self.preferred_of.get_mut(&(key, priority)) {
+                    Some(count) if 1 < *count => *count -= 1,
+                    _ => {
+                        self.preferred_of.remove(&(key, priority));
+                        lane.priorities &= !(1 << priority as u8);
+                    }
+                }
+            }
             lane.retries -= u32::from(list != List::First);
             lane.len -= 1;
             self.len -= 1;

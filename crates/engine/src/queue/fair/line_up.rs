@@ -180,9 +180,9 @@ impl Queue {
             };
             let length = turns.lane_len(key);
             let key_fits = length.is_some() || turns.active_keys() / 64 < agenda.room_for_keys();
-            let runs_low = length.unwrap_or(0) == 0
+            let runs_low = turns.begins_lane(key, slot)
                 || (can_track && turns.waiting() < agenda.shortest_read_ahead() / 2);
-            let is_owed = agenda.has_urgent_room(slot, agenda.shortest_read_ahead() / 2);
+            let is_owed = agenda.has_preferred_room(slot, agenda.shortest_read_ahead() / 2);
             if is_owed || (key_fits && (runs_low || self.has_room_ahead())) {
                 self.agenda.crowded.remove(&slot);
                 self.settle(slot);

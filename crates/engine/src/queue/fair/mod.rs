@@ -7,6 +7,7 @@
 mod holdings;
 mod lanes;
 mod line_up;
+mod priorities;
 mod queue_limits;
 mod rate_log;
 mod read_ahead;
@@ -16,7 +17,6 @@ mod reserve;
 mod settings;
 mod spent;
 mod turns;
-mod urgent;
 
 pub(crate) use holdings::Holdings;
 pub(crate) use lanes::Precedence;

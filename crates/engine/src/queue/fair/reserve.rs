@@ -59,14 +59,14 @@ impl Queue {
             return Vec::new();
         }
         if self.latest_per_key {
-            let mut looks = self.urgent_scans();
+            let mut looks = self.preferred_scans();
             if looks.is_empty() {
                 looks = self.looks_by_turn(max);
                 self.add_scans(&mut looks);
             }
             return looks;
         }
-        let mut looks = self.looks_ahead_in(&self.agenda.unread_urgent());
+        let mut looks = self.looks_ahead_in(&self.agenda.unread_preferred());
         if looks.is_empty() && self.agenda.has_deliverable() && self.reads_ahead_first() {
             looks = self.looks_ahead();
         }
@@ -104,7 +104,9 @@ impl Queue {
     }
 
     fn looks_ahead_in(&mut self, slots: &[Slot]) -> Vec<Look> {
-        let slots = &slots[..slots.len().min(self.agenda.room_for_due())];
+        let has_room = |slot: &&Slot| 0 < self.agenda.room_for_due_in(**slot);
+        let slots = slots.iter().filter(has_room).copied();
+        let slots = Vec::from_iter(slots.take(self.agenda.room_for_due()));
         let count = bounds::scan_messages().div_ceil(slots.len().clamp(1, 8) as u32);
         let looks = slots
             .iter()
@@ -129,6 +131,10 @@ impl Queue {
             };
             *windows.entry(id.slot).or_insert(editor.window()) -= 1;
             editor.share.live.reserve_if_ready(id.offset.0);
+            if chosen.is_empty() {
+                // A batch is not filled up from below a priority that may have unread messages.
+                from.lowest = self.agenda.first_unread_from(id.slot);
+            }
             chosen.push(id);
         }
         windows.into_keys().for_each(|slot| self.settle(slot));
@@ -139,7 +145,7 @@ impl Queue {
     fn reserve_tracked(&mut self, max: usize) -> Option<Vec<MessageId>> {
         let mut chosen = Vec::new();
         let mut slots = turns(&self.agenda.ready, self.agenda.turn_again, usize::MAX);
-        slots.sort_by_key(|slot| !self.agenda.is_urgent(*slot));
+        slots.sort_by_key(|slot| self.agenda.precedence(*slot));
         for slot in slots {
             let mut editor = self.edit(slot)?;
             let (most, before) = (editor.window().min(max - chosen.len()), chosen.len());
@@ -173,7 +179,7 @@ impl Queue {
         };
         // By offset for few reads, but from the message whose turn it is, because a response may not fit them all.
         let first = chosen.first().copied();
-        chosen.sort_unstable_by_key(|id| (!self.agenda.is_urgent(id.slot), Some(*id) < first, *id));
+        chosen.sort_unstable_by_key(|id| (self.agenda.precedence(id.slot), Some(*id) < first, *id));
         let runs = chosen.chunk_by(|id, next| *next == id.slot.message(id.offset.0 + 1));
         Vec::from_iter(runs.map(|run| Look {
             slot: run[0].slot,

@@ -27,7 +27,7 @@ pub struct Fairness {
     /// How often the whole queue has a delivery.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate: Option<KeyRate>,
-    /// Whether the queue has [urgent topics](Queue::urgent).
+    /// Whether the queue has [urgent topics](Queue::urgent), or [those of priorities](Queue::set_priority_topics).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_urgent: bool,
 }
@@ -121,7 +121,8 @@ impl Queue {
 
     /// Sets them, once they are [checked](Fairness::check). Returns whether the queue has changed, and must then be
     /// written as a whole.
-    pub fn set_fairness(&mut self, fairness: Fairness) -> bool {
+    pub fn set_fairness(&mut self, mut fairness: Fairness) -> bool {
+        fairness.has_urgent |= !self.priority_topics.is_empty();
         if self.fairness == fairness {
             return false;
         }

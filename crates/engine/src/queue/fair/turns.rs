@@ -4,7 +4,10 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 
+use pilgrimage_core::types::Priority;
+
 use super::lanes::{Lane, Lanes, Location, Precedence};
+use super::priorities::PREFERRED;
 use super::queue_limits::QueueLimits;
 use super::spent::{ShortKey, Spent, shorten};
 use super::{Fairness, Holdings, KeyLimit, KeyRate};
@@ -33,12 +36,14 @@ pub(crate) struct Rank {
     key: Key,
 }
 
-/// How far the search for one reservation has come in the urgent line, and in that of all keys.
+/// How far the search for one reservation has come in the lines of the preferred priorities, and in that of all keys.
 #[derive(Default)]
 pub(super) struct Search {
-    urgent: Rank,
-    is_past_urgent: bool,
-    all: Rank,
+    /// How many lines it has passed, and its position in the next.
+    passed: usize,
+    from: Rank,
+    /// The last priority to search, if not all.
+    pub(super) lowest: Option<Priority>,
     /// Whether the queue is full, so that keys with many unfinished deliveries get only their retries.
     pub(super) is_full: bool,
 }
@@ -72,8 +77,8 @@ impl KeyState {
         self.locked + self.reserved
     }
 
-    /// Its entries in the line, among the throttled keys, and in the urgent line.
-    fn listing(&self, key: Key) -> (Option<Rank>, Option<(u64, Key)>, Option<Rank>) {
+    /// Its entries in the line, and among the throttled keys.
+    fn listing(&self, key: Key) -> (Option<Rank>, Option<(u64, Key)>) {
         let Lane {
             is_spread,
             location,
@@ -89,7 +94,6 @@ impl KeyState {
         (
             (self.wait == Wait::Consumer).then_some(rank),
             (self.wait == Wait::Rate).then_some((self.spent_until_ns, key)),
-            (self.wait == Wait::Consumer && 0 < self.lane.urgent).then_some(rank),
         )
     }
 }
@@ -169,8 +173,8 @@ pub(crate) struct Turns {
     /// These messages are in no lane.
     reserved: BTreeMap<MessageId, Key>,
     line: BTreeSet<Rank>,
-    /// The keys of the line that have an urgent message.
-    urgent_line: BTreeSet<Rank>,
+    /// For each preferred priority, the keys of the line that have such a message.
+    preferred_lines: [BTreeSet<Rank>; PREFERRED.len()],
     pub(crate) holdings: Holdings,
     queue: QueueLimits,
     /// The rests of all keys.
@@ -207,32 +211,33 @@ impl Turns {
 
     pub(crate) fn clear_lanes(&mut self) {
         self.update_all(|it| (it.lane, it.reserved) = Default::default());
-        self.lanes = Lanes::new(std::mem::take(&mut self.lanes.urgent_topics));
+        self.lanes = Lanes::new(std::mem::take(&mut self.lanes.preferred));
         self.reserved.clear();
     }
 
-    /// Takes in the numbers of the urgent topics. Returns whether they are new, in which case the lanes are empty.
-    pub(super) fn set_urgent(&mut self, topics: BTreeSet<u32>) -> bool {
-        let are_new = self.lanes.urgent_topics != topics;
+    /// Takes in the preferred topics. Returns whether they are new, in which case the lanes are empty.
+    pub(super) fn set_preferred(&mut self, topics: BTreeMap<u32, Priority>) -> bool {
+        let are_new = self.lanes.preferred != topics;
         if are_new {
             self.clear_lanes();
-            self.lanes.urgent_topics = topics;
+            self.lanes.preferred = topics;
         }
         are_new
     }
 
-    pub(super) fn urgent_topics(&self) -> &BTreeSet<u32> {
-        &self.lanes.urgent_topics
+    /// Their priorities, by their numbers.
+    pub(super) fn preferred(&self) -> &BTreeMap<u32, Priority> {
+        &self.lanes.preferred
     }
 
-    /// The urgent messages in all lanes.
-    pub(super) fn urgent_waiting(&self) -> usize {
-        self.lanes.urgent_len
+    /// The messages of a preferred priority in all lanes.
+    pub(super) fn waiting_at(&self, priority: Priority) -> usize {
+        self.lanes.preferred_len[priority as usize]
     }
 
-    /// Whether an urgent message waits for nothing of its own key.
-    pub(super) fn has_urgent_line(&self) -> bool {
-        !self.urgent_line.is_empty()
+    /// Whether one of those waits for nothing of its own key.
+    pub(super) fn has_line_at(&self, priority: Priority) -> bool {
+        !self.preferred_lines[priority as usize].is_empty()
     }
 
     pub(super) fn spend_burst_of_all(&mut self) {
@@ -287,13 +292,18 @@ impl Turns {
             }
         };
         let state = entry.get_mut();
-        let before = state.listing(key);
+        let (before, lane_before) = (state.listing(key), state.lane);
         change(state, &mut self.lanes);
         state.wait = self.limits.wait(key, state);
         let after = state.listing(key);
         replace(&mut self.line, before.0, after.0);
         replace(&mut self.throttled, before.1, after.1);
-        replace(&mut self.urgent_line, before.2, after.2);
+        if !self.lanes.preferred.is_empty() {
+            for (line, priority) in self.preferred_lines.iter_mut().zip(PREFERRED) {
+                let old = before.0.filter(|_| lane_before.has(priority));
+                replace(line, old, after.0.filter(|_| state.lane.has(priority)));
+            }
+        }
         if state.lane.len == 0 && state.in_flight() == 0 && state.resting == 0 {
             let until = entry.remove().spent_until_ns;
             if let Some(hash) = key.filter(|_| self.limits.now_ns < until) {
@@ -334,7 +344,23 @@ impl Turns {
 
     /// Lets the key have another turn in the present round.
     pub(crate) fn return_turn(&mut self, key: Key) {
-        let round = self.round;
+        self.advance_turn(key, self.round);
+    }
+
+    /// The round in which a message of this key has its turn, or has had it if it is reserved.
+    pub(crate) fn round_of(&self, key: Key, id: MessageId) -> u64 {
+        match self.is_reserved(id) {
+            true => self.round,
+            false => self.state(key).round,
+        }
+    }
+
+    pub(crate) fn is_reserved(&self, id: MessageId) -> bool {
+        self.reserved.contains_key(&id)
+    }
+
+    /// Lets the key have its next turn in this round at the latest.
+    pub(crate) fn advance_turn(&mut self, key: Key, round: u64) {
         self.update(key, |it, _| it.round = it.round.min(round));
     }
 
@@ -377,7 +403,7 @@ impl Turns {
         reserved.next().map(|(id, key)| (*id, *key))
     }
 
-    /// Reserves the next message in a partition that `is_open`, an urgent one if there is any.
+    /// Reserves the next message in a partition that `is_open`, of the highest priority that has one.
     pub(super) fn reserve_next(
         &mut self,
         search: &mut Search,
@@ -386,14 +412,18 @@ impl Turns {
         if self.queue_limit().is_some() {
             return None;
         }
-        let (mut next, is_full) = (None, search.is_full);
-        if !search.is_past_urgent {
-            let is_urgent = |slot| self.lanes.is_urgent(slot) && is_open(slot);
-            next = self.find_next(&self.urgent_line, &mut search.urgent, is_full, &is_urgent);
-            search.is_past_urgent = next.is_none();
-        }
-        let (rank, lane, id) =
-            next.or_else(|| self.find_next(&self.line, &mut search.all, is_full, is_open))?;
+        let (rank, lane, id) = loop {
+            let (from, is_full) = (&mut search.from, search.is_full);
+            let Some(&priority) = PREFERRED.get(search.passed) else {
+                break self.find_next(&self.line, from, is_full, is_open)?;
+            };
+            let is_own = |slot| self.lanes.preference(slot) == Some(priority) && is_open(slot);
+            match self.find_next(&self.preferred_lines[search.passed], from, is_full, &is_own) {
+                Some(next) => break next,
+                None if search.lowest == Some(priority) => return None,
+                None => (search.passed, search.from) = (search.passed + 1, Rank::default()),
+            }
+        };
         self.round = self.round.max(rank.round);
         self.reserve_from(rank.key, lane, id);
         Some(id)
@@ -551,6 +581,11 @@ impl Turns {
         Some(self.keys.get(&key)?.lane.len as usize)
     }
 
+    /// Whether the key's lane is empty, or has nothing of this preferred partition's priority.
+    pub(crate) fn begins_lane(&self, key: Key, slot: Slot) -> bool {
+        (self.keys.get(&key)).is_none_or(|it| !self.lanes.has_like(&it.lane, slot))
+    }
+
     /// Each key with a lane, one of its records, and the length of the lane.
     pub(super) fn lanes(&self) -> impl Iterator<Item = (Key, MessageId, u32)> {
         let waiting = self.keys.iter().filter(|(_, it)| 0 < it.lane.len);
@@ -592,11 +627,11 @@ impl Turns {
         assert_eq!(due.len(), self.lanes.len());
         for (key, state) in &self.keys {
             assert_eq!(state.lane.len as usize, self.lanes.of_key(*key).count());
-            let urgent = self
-                .lanes
-                .of_key(*key)
-                .filter(|it| self.lanes.is_urgent(it.slot));
-            assert_eq!(state.lane.urgent as usize, urgent.count());
+            for priority in PREFERRED {
+                let mut ids = self.lanes.of_key(*key);
+                let has = ids.any(|it| self.lanes.preference(it.slot) == Some(priority));
+                assert_eq!(state.lane.has(priority), has);
+            }
             assert_eq!(
                 state.resting as usize,
                 resting.iter().filter(|it| *it == key).count()
@@ -612,8 +647,14 @@ impl Turns {
             );
         }
         assert!(due.is_empty() && locked.iter().all(|key| self.keys.contains_key(key)));
-        let urgent = self.keys.iter().filter_map(|(key, it)| it.listing(*key).2);
-        assert_eq!(self.urgent_line, urgent.collect());
+        for (line, priority) in self.preferred_lines.iter().zip(PREFERRED) {
+            let keys = self.keys.iter().filter(|(_, it)| it.lane.has(priority));
+            let ranks = keys.filter_map(|(key, it)| it.listing(*key).0);
+            assert_eq!(*line, ranks.collect());
+            let ids = self.keys.keys().flat_map(|key| self.lanes.of_key(*key));
+            let own = ids.filter(|it| self.lanes.preference(it.slot) == Some(priority));
+            assert_eq!(self.waiting_at(priority), own.count());
+        }
         assert_eq!(
             self.line,
             self.keys

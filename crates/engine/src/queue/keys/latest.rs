@@ -124,13 +124,14 @@ impl Queue {
         looks.splice(..0, self.scans(slots, fresh));
     }
 
-    /// The scans that must come before any delivery, because they may find an urgent message and have room to keep it.
-    pub(crate) fn urgent_scans(&mut self) -> Vec<Look> {
-        // A delivery of an urgent message scans its partition anyway.
-        if self.room() == 0 || self.agenda.has_urgent_line() {
+    /// The scans that must come before any delivery, because they may find a preferred message and have room to keep it.
+    pub(crate) fn preferred_scans(&mut self) -> Vec<Look> {
+        if self.room() == 0 {
             return Vec::new();
         }
-        let mut slots = self.agenda.unread_urgent();
+        let mut slots = self.agenda.unread_preferred();
+        // A delivery scans its partition anyway.
+        slots.retain(|slot| !self.agenda.has_preferred_line(*slot));
         slots.retain(|slot| self.share(*slot).is_some_and(SharePartition::has_unscanned));
         self.scans(BTreeSet::new(), slots)
     }
@@ -335,7 +336,7 @@ impl PartitionEditor<'_> {
             // A letter that was cancelled must not act as a tombstone for a newer message.
             let is_letter = candidate.kind == CandidateKind::Redriven;
             if key.is_none() && !is_cancelled {
-                self.keep_or_park(message, kind, choice);
+                self.keep_or_park(message, kind, true, choice);
             } else if key.is_none()
                 || is_letter && self.share.outdates_letters(key, newest.get(&key))
             {
@@ -370,7 +371,12 @@ impl PartitionEditor<'_> {
                     }
                     choice.end(Outcome::Excluded, message.offset);
                 }
-                _ => self.keep_or_park(message, kind, choice),
+                _ => {
+                    let heir = self.heir(message, choice.heirs.len());
+                    let may_park = heir.as_ref().is_none_or(|it| !it.must_be_tracked);
+                    self.keep_or_park(message, kind, may_park, choice);
+                    choice.heirs.extend(heir);
+                }
             }
             if let Wait::Pause(left) = wait {
                 let at = Timestamp(self.agenda.wall.0.saturating_add_unsigned(left));
@@ -379,10 +385,17 @@ impl PartitionEditor<'_> {
         }
     }
 
-    fn keep_or_park(&mut self, message: Waiting, kind: CandidateKind, choice: &mut Choice) {
+    fn keep_or_park(
+        &mut self,
+        message: Waiting,
+        kind: CandidateKind,
+        may_park: bool,
+        choice: &mut Choice,
+    ) {
         let Waiting { offset, key, due } = message;
         // An index must be able to read its due time and its key from the log.
-        let is_parked = matches!(kind, CandidateKind::Message(_))
+        let is_parked = may_park
+            && matches!(kind, CandidateKind::Message(_))
             && !self.share.live.unsalted.contains(&key)
             && choice.parker.offer(message, due == AT_ONCE);
         if kind == CandidateKind::Redriven {

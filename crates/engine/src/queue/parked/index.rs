@@ -150,6 +150,11 @@ impl Index {
         Some(entry.unpack(offset / BLOCK))
     }
 
+    /// Whether the message is indexed, and is neither blocked nor lined up.
+    pub(crate) fn is_free(&self, offset: u64) -> bool {
+        self.entry(offset).is_some_and(|it| it.has(Hold::None))
+    }
+
     pub(crate) fn has_lined_up(&self) -> bool {
         0 < self.lined_up
     }

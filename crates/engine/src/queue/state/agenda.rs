@@ -84,6 +84,8 @@ pub(crate) struct Agenda {
     pub(crate) turn_parked: Slot,
     /// Reservations in a row for which there were enough due messages.
     pub(crate) due_streak: u64,
+    /// The scans since the last delivery in which a record has inherited the turn of a reserved message.
+    pub(crate) missed_turns: u8,
     /// What consumers are about to get.
     pub(crate) reservations: BTreeMap<u64, Reserved>,
     pub(crate) next_reservation: u64,

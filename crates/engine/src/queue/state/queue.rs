@@ -68,6 +68,8 @@ pub struct Queue {
     /// The topics whose messages go first.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) urgent: BTreeSet<TopicName>,
+    #[serde(skip)]
+    pub(crate) priority_topics: BTreeSet<TopicName>,
     #[serde(default, skip_serializing_if = "Former::is_empty")]
     pub(crate) former: Former,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -134,6 +136,7 @@ impl Queue {
             is_paused: false,
             rate_log: RateLog::default(),
             urgent: BTreeSet::new(),
+            priority_topics: BTreeSet::new(),
             former: Former::default(),
             deleted_at: None,
             keeps_history: false,
@@ -157,6 +160,7 @@ impl Queue {
             detached: self.detached.clone(),
             rate_log: self.rate_log.clone(),
             urgent: self.urgent.clone(),
+            priority_topics: BTreeSet::new(),
             former: self.former.clone(),
             former_config: self.former_config.clone(),
             agenda: Agenda::default(),
@@ -203,8 +207,8 @@ impl Queue {
         starts: &[Position],
         now: u64,
     ) -> Vec<Change> {
-        let wanted = self.settings.topics.iter();
-        let wanted: BTreeMap<TopicId, u32> = wanted
+        let wanted = self.consumed(&self.settings);
+        let wanted: BTreeMap<TopicId, u32> = (wanted.iter())
             .filter_map(|name| topics.get(name))
             .map(|shape| (shape.id, shape.partitions))
             .collect();
@@ -232,7 +236,7 @@ impl Queue {
         for change in &changes {
             self.apply(change, now);
         }
-        self.find_urgent(topics);
+        self.find_preferred(topics);
         changes
     }
 

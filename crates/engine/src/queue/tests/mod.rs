@@ -13,6 +13,7 @@ mod forecast;
 mod former;
 mod gaps;
 mod golden;
+mod heirs;
 mod idle;
 mod job_history;
 mod jobs;

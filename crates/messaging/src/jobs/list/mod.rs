@@ -95,7 +95,7 @@ impl Jobs {
         // The list is still useful if it shows a job that a newer one is about to replace.
         let _ = (self.queues.message_reader.apply_replacements(queue, false)).await;
         let (mut topics, mut shapes) = (BTreeMap::new(), Vec::new());
-        for name in &settings.topics {
+        for name in &self.queues.with_priorities(queue, settings.topics.clone()) {
             let Some(topic) = self
                 .node
                 .known_topic(name)

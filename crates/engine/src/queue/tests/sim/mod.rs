@@ -11,6 +11,7 @@
 
 mod history;
 mod limits;
+mod priorities;
 mod world;
 
 use super::*;
