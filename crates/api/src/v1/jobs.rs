@@ -130,7 +130,7 @@ pub struct Job {
     pub id: JobId,
     /// The priority that it was submitted with. Absent for `normal`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false, inline)]
+    #[schema(nullable = false)]
     pub priority: Option<Priority>,
     /// The name of its task, from the header `task` of its record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
