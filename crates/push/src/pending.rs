@@ -4,7 +4,7 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use crate::payload::rendered_bytes;
-use pilgrimage_core::record::{Lineage, Record, RecordId, RedrivenCopy, StoredRecord, due};
+use pilgrimage_core::record::{Lineage, Record, RecordId, RedrivenCopy, StoredRecord};
 use pilgrimage_core::types::{Timestamp, TopicId};
 use pilgrimage_engine::queue::Position;
 use pilgrimage_messaging::Message;
@@ -61,8 +61,7 @@ impl Pending {
         let StoredRecord {
             timestamp, record, ..
         } = &message.record;
-        let delays = record.headers.iter();
-        let delays = delays.filter_map(|(name, value)| due(name, value, *timestamp));
+        let due = record.due_time(*timestamp);
         let size = record.size();
         let memory = size + RECORD_OVERHEAD + HEADER_OVERHEAD * record.headers.len();
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
@@ -74,7 +73,7 @@ impl Pending {
             was_sent: false,
             contents: Contents::Loaded,
             size,
-            due: delays.fold(*timestamp, Timestamp::max),
+            due: due.map_or(*timestamp, |it| it.max(*timestamp)),
             memory: if memory <= INLINE_BYTES { 0 } else { memory },
             rendered: rendered_bytes(&message, is_batched),
             is_batched,

@@ -10,7 +10,7 @@ use crate::GroupError;
 use crate::coordinators::coordinator_request;
 use crate::queues::message_error::MessageError;
 use crate::queues::{find, keep};
-use pilgrimage_core::record::{StoredRecord, due};
+use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::QUEUE_CANCELLED;
 use pilgrimage_core::tuning::threshold;
@@ -327,9 +327,8 @@ impl QueueMessages {
         let bytes = records.iter().map(|it| it.record.size() + 64).sum();
         let (now, next) = (consumers.node.now(), next.offset.min(outlook.until));
         for record in records.into_iter().take_while(|it| it.offset < next) {
-            let headers = record.record.headers.iter();
-            let times = headers.filter_map(|(name, value)| due(name, value, record.timestamp));
-            let Some((due, attempts)) = outlook.delay(record.offset, times.max(), now) else {
+            let due = record.record.due_time(record.timestamp);
+            let Some((due, attempts)) = outlook.delay(record.offset, due, now) else {
                 continue;
             };
             let filter = self.filter.as_ref();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pilgrimage_core::health::Durations;
-use pilgrimage_core::record::{StoredRecord, due};
+use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::types::{GroupName, Timestamp};
 
 /// When there are more, the half that has been unused for the longest is dropped.
@@ -15,9 +15,8 @@ pub(super) const UNUSED_MS: i64 = 24 * 3_600_000;
 
 /// When a message fell due. Its own timestamp is the producer's choice, so it counts only without an append time.
 pub(super) fn due_since(stored: &StoredRecord, appended: Option<Timestamp>) -> Timestamp {
-    let headers = stored.record.headers.iter();
-    let delays = headers.filter_map(|(name, value)| due(name, value, stored.timestamp));
-    delays.fold(appended.unwrap_or(stored.timestamp), Timestamp::max)
+    let start = appended.unwrap_or(stored.timestamp);
+    start.max(stored.record.due_time(stored.timestamp).unwrap_or(start))
 }
 
 /// The waits of each queue, and when it last had one.

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::FoundRecord;
 use pilgrimage_api::v1::{ConsumerKind, ConsumerTrace, MessageState};
-use pilgrimage_core::record::{Lineage, RedrivenCopy, due};
+use pilgrimage_core::record::{Lineage, RedrivenCopy};
 use pilgrimage_core::types::{GroupName, Offset, Timestamp, TopicId, TopicName};
 use pilgrimage_engine::queue::{Outcome, Status};
 
@@ -194,9 +194,8 @@ impl QueueProgress {
                 trace.state = State::Replaced
             }
             Status::Undelivered(known) => {
-                let headers = stored.record.headers.iter();
-                let times = headers.filter_map(|(name, value)| due(name, value, stored.timestamp));
-                trace.due = known.or(times.max()).filter(|at| now < *at).map(|at| at.0);
+                let due = stored.record.due_time(stored.timestamp);
+                trace.due = known.or(due).filter(|at| now < *at).map(|at| at.0);
                 trace.state = trace.due.map_or(State::NotReached, |_| State::Delayed);
             }
             Status::InFlight(0) => trace.set(State::NotReached, Some("a move task has it")),
