@@ -5,7 +5,7 @@ import { readCount, readNames } from "./settings.js";
 
 /**
  * @typedef {{ fair?: boolean, key_concurrency?: number, key_rate?: string }} Fairness
- * @typedef {{ concurrency?: number, rate?: string, urgent?: string[] }} QueueLimits
+ * @typedef {{ concurrency?: number, rate?: string, urgent?: string[], ready_by_priority?: object }} QueueLimits
  */
 
 /** @type {Record<string, string>} */
@@ -24,7 +24,8 @@ export const limitLabel = (/** @type {string} */ limit) => LIMITS[limit] ?? limi
 export const isFair = ({ fair = false, key_concurrency: most = 0, key_rate: rate = "none" }) => fair || most !== 0 || rate !== "none";
 
 /** @type {(queue: QueueLimits) => boolean} Each of these settings implies `fair` too. Subscriptions lack them. */
-export const hasQueueLimits = ({ concurrency = 0, rate = "none", urgent = [] }) => concurrency !== 0 || rate !== "none" || urgent.length !== 0;
+export const hasQueueLimits = ({ concurrency = 0, rate = "none", urgent = [], ready_by_priority: priorities }) =>
+  concurrency !== 0 || rate !== "none" || urgent.length !== 0 || priorities !== undefined;
 
 /** Fields of `settingsForm`. An absent setting is written as its default, so it is sent only if the user changes it. */
 export const FAIRNESS_FIELDS = [
@@ -62,7 +63,7 @@ export const QUEUE_LIMIT_FIELDS = [
   },
   {
     name: "urgent", label: "Urgent topics", unset: "none", cleared: [], advanced: true,
-    hint: "Those of the queue's topics whose messages go before all others.",
+    hint: "Those of the queue's topics whose messages have the priority “high”.",
     read: readNames,
     write: (/** @type {string[]} */ topics = []) => topics.join(", "),
   },
@@ -82,8 +83,9 @@ export const queueLimitFacts = ({ concurrency = 0, rate = "none", urgent = [] })
  */
 export function fairnessFacts(settings, queue = {}) {
   const { fair, key_concurrency: most = 0, key_rate: rate = "none" } = settings;
-  const isLimited = isFair(settings) || hasQueueLimits({ ...queue, urgent: [] });
-  const implied = isLimited ? "Yes, because of a limit" : hasQueueLimits(queue) ? "Yes, because of urgent topics" : "No";
+  const isLimited = isFair(settings) || hasQueueLimits({ concurrency: queue.concurrency, rate: queue.rate });
+  const cause = isLimited ? "a limit" : queue.urgent?.length ? "urgent topics" : "priorities";
+  const implied = isLimited || hasQueueLimits(queue) ? `Yes, because of ${cause}` : "No";
   return [
     ["Fair among keys", fair ? "Yes" : implied, "fair"],
     [LIMITS.key_concurrency, most === 0 ? "Unlimited" : count(most), "key_concurrency"],

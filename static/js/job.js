@@ -58,9 +58,10 @@ function factsOf(queue, job, place) {
 }
 
 /** @type {(queue: string, job: Job) => HTMLElement[]} */
-function successorNotice(queue, { successor, children }) {
+function successorNotice(queue, { id, successor, parent, children }) {
   if (successor === undefined) return [];
-  const why = children === undefined ? "A newer job with the same unique name has replaced this one." : "This job has spawned children, and its successor runs once all have ended.";
+  const spawned = `${parent === id ? "This job has" : "This job leads to a later one that has"} spawned children, and the successor runs once all have ended.`;
+  const why = children === undefined ? "A newer job with the same unique name has replaced this one." : spawned;
   return [notice("plain", "This page shows the successor", [`${why} The state, input, progress and result are those of `, jobLink(queue, successor, "successor"), "."])];
 }
 

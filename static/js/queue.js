@@ -23,9 +23,11 @@ import { topicHref } from "./topics.js";
 import { waitingKeysCard } from "./waiting_keys.js";
 
 const EXITS = {
-  dead_lettered: "Dead-lettered", dropped: "Dropped without a letter", cancelled: "Cancelled", replaced: "Replaced by key",
+  dead_lettered: "Dead-lettered", dropped: "Dropped without a letter", cancelled: "Cancelled", replaced: "Replaced by key or unique name",
   skipped: "Compacted or skipped", expired: "Expired", purged: "Passed over by a reset", detached: "Removed with their topic",
 };
+
+const PRIORITIES = { critical: "Critical", high: "High", normal: "Normal", low: "Low" };
 
 /** @typedef {(report?: api.QueueReport) => [value: string, note: string]} ReportTile */
 
@@ -46,6 +48,9 @@ function oldestDueOf(report) {
 export function queue(root, signal, name) {
   const findings = findingsList({ well: "Healthy: the queue has no problems." });
   const tiles = Object.fromEntries(["Ready", "In flight", "Delayed", "Dead letters", "Workers", "Oldest due"].map((label) => [label, tile(label)]));
+  const priorities = Object.entries(PRIORITIES).map(([key, label]) => ({ key, ...tile(label) }));
+  const prioritiesPart = h("section", { class: "section priorities", hidden: true },
+    h("h2", {}, "Priorities"), h("dl", { class: "tiles" }, priorities.map((one) => one.element)));
   const messages = chart({
     ...HOUR, title: "Messages", format: amount, floor: 10,
     series: [{ name: "Ready", of: (s) => s.ready }, { name: "In flight", of: (s) => s.in_flight }, { name: "Delayed", of: (s) => s.delayed }],
@@ -96,6 +101,7 @@ export function queue(root, signal, name) {
     findings.element,
     h("dl", { class: "tiles" }, Object.values(tiles).map((one) => one.element)),
     h("div", { class: "grid-2 top-aligned" }, messages.element, reasons.element),
+    prioritiesPart,
     jobs.element,
     keys.element,
     byKey.element,
@@ -135,6 +141,8 @@ export function queue(root, signal, name) {
     tiles["Dead letters"].set(waitingIn(box), box.denied ? "you may not read them" : now.counts.dead === 0 ? "none so far" : `${count(now.counts.dead)} in total`);
     tiles.Workers.set(...workersOf(report));
     tiles["Oldest due"].set(...oldestDueOf(report));
+    prioritiesPart.hidden = now.ready_by_priority === undefined;
+    for (const { key, set } of priorities) set(amount(now.ready_by_priority?.[key] ?? 0), "ready");
     setText(lettersHead, `Dead letters (${waitingIn(box)})`);
     lettersPart.hidden = box.letters.length === 0;
     sendBack.hidden = box.waiting.length === 0 || !mayRedrive;
@@ -149,7 +157,8 @@ export function queue(root, signal, name) {
     const letterTopics = now.dead_letter === undefined ? now.topics : [now.dead_letter];
     byKey.update({ topics: now.topics, letterTopics, isEmpty: now.counts.delayed + now.counts.dead + box.letters.length === 0, mayAlter });
     partitions.update(now.partitions);
-    const { counts, partitions: _, exits: left, dying, oldest_lock_ms: __, ...told } = now;
+    const { counts, partitions: _, exits: left, dying, oldest_lock_ms: __, ready_by_priority: byPriority, ...rest } = now;
+    const told = { ...rest, hasPriorities: byPriority !== undefined };
     const ways = Object.entries(EXITS).filter(([key]) => left[key]);
     const listed = facts(ways.map(([key, label]) => [label, count(left[key]), key]));
     if (exits.textContent !== listed.textContent) exits.replaceChildren(listed);

@@ -31,6 +31,7 @@ export const isAdmin = () => current === null || current.roles.includes("admin")
  * @param {"read" | "write" | "create" | "alter" | "delete"} operation
  * @param {"topic" | "group" | "subject" | "transaction"} resource Queues and subscriptions count as groups.
  * @param {string} name
+ * @returns {boolean}
  */
 export function may(operation, resource, name) {
   if (resource === "topic" && ["__groups", "__audit", "__pilgrimage_attempts", "__pilgrimage_event_ids"].includes(name)) {
@@ -38,10 +39,12 @@ export function may(operation, resource, name) {
     if (!isOpen || !isAdmin()) return false;
   }
   if (current?.rules === undefined) return true;
-  const matching = current.rules.filter((rule) => rule.resource === resource
-    && (rule.operations.includes(operation) || rule.operations.includes("all"))
-    && (rule.name.endsWith("*") ? name.startsWith(rule.name.slice(0, -1)) : name === rule.name));
-  return matching.length !== 0 && matching.every((rule) => rule.effect === "allow");
+  const rules = current.rules.filter((rule) => rule.resource === resource && (rule.operations.includes(operation) || rule.operations.includes("all")));
+  const matching = rules.filter((rule) => (rule.name.endsWith("*") ? name.startsWith(rule.name.slice(0, -1)) : name === rule.name));
+  if (matching.length !== 0) return matching.every((rule) => rule.effect === "allow");
+  // The topic of a priority has the rights of its queue's topic.
+  const base = resource === "topic" ? /^(.+)\.(?:critical|high|low)$/.exec(name)?.[1] : undefined;
+  return base !== undefined && may(operation, resource, base);
 }
 
 /**
