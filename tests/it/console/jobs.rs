@@ -278,3 +278,68 @@ async fn a_user_is_offered_only_what_their_rights_allow() {
     troubles.retain(|text| !text.contains("status of 401"));
     assert_eq!(troubles, [""; 0]);
 }
+
+/// Submits one job at a priority, and returns its id.
+async fn submit_at(api: &Caller, priority: &str, value: &str, headers: Value) -> String {
+    let path = format!("/v1/queues/ai/jobs?priority={priority}");
+    let jobs = json!({"jobs": [{"value": value, "headers": headers}]});
+    api.post(&path, jobs).await.ok()["ids"][0]
+        .as_str()
+        .unwrap()
+        .to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_job_leads_to_its_successor_and_a_parent_lists_and_cancels_its_children() {
+    let (node, browser) = (Node::start().await, Browser::start().await);
+    let api = Caller::anonymous(&node);
+    let headers = json!({"job-unique": KEY, "job-expires": "1h"});
+    let old = submit_at(&api, "high", "old", headers.clone()).await;
+    let new = submit_at(&api, "high", "new", headers).await;
+
+    let url = format!("{}/#/queues/ai", node.url());
+    browser.open(&format!("{url}/jobs/{old}")).await;
+    shows(&browser, ".successor", &[&new]).await;
+    shows(&browser, ".job-input .value", &["new"]).await;
+    for fact in ["Unique name", "Priority", "Expiry"] {
+        says(&browser, ".job dt", fact).await;
+    }
+    says(&browser, ".job dd", KEY).await;
+
+    // The open page follows the job to its `then`.
+    let parent = &acquire(&api, 1).await[0];
+    let children: Vec<Value> = (0..26).map(|n| json!({"value": n})).collect();
+    let spawn = json!({"token": parent["token"], "children": children, "then": {"value": "merge"}});
+    post(&api, &format!("jobs/{new}/spawn"), spawn).await;
+    let ended = ".job-children [role=status]";
+    shows(&browser, ended, &["0 of 26 children ended."]).await;
+    shows(&browser, ".job-input .value", &["merge"]).await;
+    let first = &acquire(&api, 1).await[0];
+    let result = json!({"token": first["token"], "value": PAYLOADS[0]});
+    post(&api, &format!("jobs/{}/result", id_of(first)), result).await;
+    shows(&browser, ended, &["1 of 26 children ended."]).await;
+    says(&browser, ".job-children .job-text", PAYLOADS[0]).await;
+    browser.click(".job-children button", Some("Next")).await;
+    shows(&browser, ".job-children .job-text:not(:empty)", &["25"]).await;
+    browser.click(".job-children .position", None).await;
+    browser.click(".job .parent", Some(&new)).await;
+
+    shows(&browser, "h1", &[&new]).await;
+    browser.click(".page-head button", Some("Cancel job")).await;
+    let warning = "This cancels the job's successor and all children that have not ended.";
+    says(&browser, ".dialog-intro", warning).await;
+    browser.click("dialog button[type=submit]", None).await;
+    shows(&browser, STATE, &["Cancelled"]).await;
+    shows(&browser, ended, &["26 of 26 children ended."]).await;
+
+    let late = json!({"job-unique": "late", "job-expires": "1ms"});
+    submit_at(&api, "low", "late", late).await;
+    submit_at(&api, "critical", "now", json!({})).await;
+    browser.open(&url).await;
+    browser.click(".jobs .segment", Some("Expired")).await;
+    shows(&browser, ".jobs .state", &["Expired"]).await;
+    let details = ["low priority", "unique: late"];
+    shows(&browser, ".job-details > *", &details).await;
+    shows(&browser, ".priorities .tile-value", &["1", "0", "0", "0"]).await;
+    assert_eq!(browser.troubles().await, [""; 0]);
+}
