@@ -8,6 +8,7 @@ from model.consumer import Consumer
 from model.queue import Queue
 from model.rules import require
 from operations.draining import drain_queue, while_finishing
+from operations.flows import finish_flows
 from operations.groups import poll
 from operations.jobs import check_jobs
 from operations.letters import discard_letters, finish_move, read_letters, redrive
@@ -26,6 +27,7 @@ def audit(world: World) -> None:
     world.join_writer()
     world.cluster.heal()
     move_mirror(world)
+    finish_flows(world)
     for producer in list(world.transactions):
         end_transaction(world, producer, "commit")
     for queue in world.queues:

@@ -135,6 +135,25 @@ LARGE_BATCHES = [
     ("compact", {"topic": BULK}),
     *READING_PARTS,
 ]
+# Unique jobs, jobs that expire, and parents have a queue of their own. A worker holds some of them while newer values come.
+FLOWS = [
+    ("submit_unique", {"delays": False, "priorities": False}),
+    ("submit_parents", {}),
+    ("run_flows", {}),
+    ("submit_unique", {"priorities": True}),
+    ("run_flows", {}),
+    ("submit_expiring", {}),
+    ("run_flows", {"awaits_expiry": True}),
+    ("submit_unique", {"delays": True}),
+    ("cancel_flow", {}),
+    ("submit_parents", {}),
+    ("run_flows", {}),
+    ("cancel_flow", {}),
+    ("submit_expiring", {}),
+    ("submit_unique", {}),
+    ("run_flows", {}),
+    ("submit_unique", {}),
+]
 # The only script of a sequence on small disks. Three nodes are slower, so they take one of these steps, and then work through a full node.
 FILLING_DISKS = [("finish_backlog_on_full_disk", {}), ("trim_large_results", {})]
 SMALL_DISK_STEPS = 25
@@ -212,6 +231,9 @@ def generate(seed: int) -> list[Step]:
         insert(steps, LARGE_BATCHES, None, bulk, LIMITED_GAPS)
     idleness = Random(f"idleness {seed}")
     insert(steps, [("stay_idle", {})], None, idleness)
+    insert(steps, FLOWS, None, Random(f"flows {seed}"))
+    # Three nodes take long to restart, so most of their seeds have only the faults of the other steps.
+    [it for it in steps if it.name == "run_flows"][-2].arguments["kills"] = nodes == 1 or seed % 3 == 0
     # Queues hold most compactions up, unless they are forced.
     for it in steps:
         if it.name == "compact":

@@ -14,6 +14,7 @@ from drivers.sqs import Sqs
 from drivers.waiting import eventually, expect
 from harness import cleanup
 from model.consumer import Consumer, Start
+from model.flows import Flows
 from model.jobs import Jobs
 from model.letters import Letters
 from model.log import Log
@@ -72,6 +73,7 @@ class World:
         self.queues: dict[str, Queue] = {}
         self.letters = {name: Letters(self.logs, name) for name in (*QUEUES, BULK, BACKLOG, IDLE)}
         self.jobs = {name: Jobs(self.level()) for name in self.letters}
+        self.flows = Flows()
         # The records of each open Kafka transaction, and whether the markers of an ended one may be outstanding.
         self.transactions: dict[str, list[Record]] = {}
         self.awaits_markers = False

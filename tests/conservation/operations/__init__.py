@@ -5,6 +5,7 @@ from operations import (  # noqa: F401
     deletion,
     draining,
     fairness,
+    flows,
     full_disks,
     groups,
     idleness,
