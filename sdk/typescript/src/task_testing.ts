@@ -187,7 +187,7 @@ export class TestJobs {
     const { queue, route, job } = parent;
     const { children, then } = parse(`{${fields}}`) as { children: Spawned[]; then: Spawned };
     const textOf = ({ value, headers }: Spawned, more?: Spawned["headers"]) => {
-      if ("job-unique" in headers) throw new Error("a spawned job cannot have the header job-unique");
+      if ("job-unique" in headers || "job-parent" in headers) throw new Error("a spawned job has neither job-unique nor job-parent");
       if (!this.#registry.get(headers.task!)) throw new Error(`this app has no task ${headers.task}`);
       const text = serialise(value, { key: job.key, headers: { ...headers, "job-parent": job.id, ...more } }, false, {});
       checkSize(route.topic, text);

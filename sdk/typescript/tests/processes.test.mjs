@@ -26,6 +26,18 @@ describe("child processes", { concurrency: 3 }, () => {
     return { ...app, running: command(t, app.directory, ["work", "app.mjs", ...flags.split(" ")]) };
   }
 
+  test("a handler spawns, and its then reads the children", async (t) => {
+    const { run } = worked(t, "family", "--processes 2", `
+      const square = app.task("square", (n) => n * n);
+      const list = app.task("list", async (_, job) => {
+        const results = [];
+        for await (const { result } of job.children(square)) results.push(result);
+        return results;
+      });
+      app.task("parent", (_, job) => job.spawn([1, 2, 3].map((n) => square.call(n)), { then: list.call() }));`);
+    assert.deepEqual((await run("parent")).result, [1, 4, 9]);
+  });
+
   test("a handler has its job, its hook and its verdicts, and can submit", async (t) => {
     const { jobs, run, running } = worked(t, "all", "--processes 1", `
       let hooked;
