@@ -22,7 +22,7 @@ describe("the README and push deliveries", () => {
     const printed = [];
     t.mock.method(console, "log", (...parts) => printed.push(format(...parts)));
     const { receive } = await import("./examples.js");
-    const expected = ["ada { id: 17 }", "audit orders", "bob { id: 18 }", "dead nobody", "done Ada", "done { file: '21.pdf' }", "done { words: 2 }", "invoice 17.pdf", "mail to ada@example.com attempt 1", "progress Ada", "progress Hello", "tea undefined"];
+    const expected = ["ada { id: 17 }", "audit orders", "bob { id: 18 }", "dead nobody", "done Ada", "done { file: '21.pdf' }", "done { words: 2 }", "invoice 17.pdf", "mail to ada@example.com attempt 1", "pages 3", "progress Ada", "progress Hello", "tea undefined"];
     assert.deepEqual(printed.splice(0).filter((line) => !/^offset [01]$/.test(line)).sort(), expected);
     const client = new Client(node.url);
     assert.equal((await values(client, "invoices")).length, 1);
