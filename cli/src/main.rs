@@ -47,7 +47,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 struct Cli {
     #[command(flatten)]
     target: Target,
-    /// Output format.
+    /// Default: table.
+    // A longer text would break the line inside the list of values.
     #[arg(
         long,
         short,
@@ -55,6 +56,7 @@ struct Cli {
         value_enum,
         ignore_case = true,
         default_value_t,
+        hide_default_value = true,
         value_name = "FORMAT"
     )]
     output: Output,

@@ -516,6 +516,13 @@ fn describe(queue: &Queue, report: Option<&QueueReport>) -> String {
             .into(),
         ),
         ("Ready", counts.ready.to_string()),
+    ]);
+    fields.extend(queue.ready_by_priority.map(|it| {
+        let (critical, high, normal, low) = (it.critical, it.high, it.normal, it.low);
+        let ready = format!("{critical} critical, {high} high, {normal} normal, {low} low");
+        ("By priority", ready)
+    }));
+    fields.extend([
         ("In flight", counts.in_flight.to_string()),
         ("Delayed", counts.delayed.to_string()),
         ("Dead", counts.dead.to_string()),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use futures_util::TryStreamExt;
-use pilgrimage::api::v1::{Job, JobId, MessageState, Problem};
+use pilgrimage::api::v1::{Job, JobId, MessageState, Problem, SpawnedJob};
 use pilgrimage::client::{
     Client, ClientError, Credentials, Idempotency, JobEvent, JobOutcome, JobWorker, Jobs, Publish,
     RunningJob, StopReason,
@@ -25,6 +25,13 @@ use crate::support::{eventually, require};
 const TIMEOUT: Duration = Duration::from_secs(60);
 const WORDS: u32 = 12_000;
 
+fn spawned(value: &str) -> SpawnedJob {
+    SpawnedJob {
+        value: serde_json::value::to_raw_value(value).unwrap(),
+        headers: Default::default(),
+    }
+}
+
 /// Does what the job's value says.
 async fn handle(job: RunningJob) -> Result<JobOutcome, Box<dyn std::error::Error + Send + Sync>> {
     let value: Value = job.value()?;
@@ -36,6 +43,10 @@ async fn handle(job: RunningJob) -> Result<JobOutcome, Box<dyn std::error::Error
         (Some("snooze"), ..=3) => JobOutcome::Snooze {
             delay: Duration::from_millis(1),
             whole_key: false,
+        },
+        (Some("split"), _) => JobOutcome::Spawn {
+            children: ["page", "reject", "split"].map(spawned).into(),
+            then: spawned("merged"),
         },
         (Some("large"), _) => JobOutcome::result(&"x".repeat(5000))?,
         (Some("unencodable"), _) => {
@@ -373,6 +384,117 @@ async fn the_command_lists_jobs_in_pages_and_retries_them() {
     assert_eq!(old.code, Some(7));
     assert_eq!([&job["retried_as"], &job["input"]], [&*new, "reject"]);
     assert_eq!(shell.line(&format!("job retry ai {done}")).code, Some(4));
+}
+
+/// What a command has printed, whatever its exit code, with single spaces between the words.
+fn words(shell: &Shell, line: &str) -> String {
+    let text = String::from_utf8(shell.line(line).out).unwrap();
+    Vec::from_iter(text.split_whitespace()).join(" ")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_submits_jobs_that_are_unique_expire_or_have_a_priority() {
+    let (shell, jobs) = queue("--lock 1h").await;
+    let late = shell.line("job submit ai late --expires 1ms --wait 1m");
+    assert_eq!(late.code, Some(7), "{}", late.err);
+    assert!(late.err.contains("is expired"), "{}", late.err);
+    eventually("the expired job", async || {
+        let list = words(&shell, "job list ai --state expired");
+        require(list.contains("ai:0:0:"), list)
+    })
+    .await;
+
+    let line = "job submit ai old --unique doc --delay 1h --expires 2h --priority HIGH";
+    let old: JobId = shell.line(line).text().parse().unwrap();
+    let expires_at = jobs.get(&old).await.unwrap().expires_at;
+    assert_eq!(expires_at, Some(old.timestamp + 3 * 3_600_000));
+    let get = format!("job get ai {old}");
+    let shown = words(&shell, &get);
+    for field in ["Unique doc", "Priority high", "Expires 2"] {
+        assert!(shown.contains(field), "{shown}");
+    }
+
+    // The first submit bounds the delay of the second.
+    shell
+        .line("job submit ai x --unique b --max-delay 1ms")
+        .ok();
+    let line = "job submit ai soon --unique b --delay 1h";
+    let soon: JobId = shell.line(line).text().parse().unwrap();
+
+    // Other values of this size take the route of a topic, which has no priorities.
+    let (large, working) = ("x".repeat(70_000), Working::start(jobs.worker()));
+    let line = format!("job submit ai {large} --unique doc --priority high --wait 1m");
+    assert!(shell.line(&line).text() == large);
+    assert_eq!(ended(&jobs, &old).await.state, MessageState::Done);
+    assert!(words(&shell, &get).contains("Successor ai.high:"));
+    assert_eq!(ended(&jobs, &soon).await.result.unwrap().get(), r#""soon""#);
+    working.stop().await;
+
+    shell.line("queue set mail --lock 1h").ok();
+    shell.line("job submit mail x --priority low").ok();
+    eventually("the counts of the priorities", async || {
+        let shown = words(&shell, "queue describe mail");
+        require(shown.contains("0 critical, 0 high, 0 normal, 1 low"), shown)
+    })
+    .await;
+    for (flags, says) in [
+        ("--max-delay 1m", "--unique"),
+        ("--priority high --topic ai", "cannot be used with"),
+        ("--priority urgent", "critical, high, normal, low"),
+        ("--expires 5", "is not a duration"),
+    ] {
+        let line = format!("job submit ai x {flags}");
+        shell.line(&line).failed(2, says);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_spawns_children_and_the_command_lists_them_all() {
+    let (shell, jobs) = queue("--lock 1h").await;
+    let working = Working::start(jobs.worker());
+    let parent = submit(&jobs, "split").await;
+    let shown = words(&shell, &format!("job get ai {parent} --wait 1m --details"));
+    for field in ["3 of 3 ended", r#"Result "merged""#, r#"Input "merged""#] {
+        assert!(shown.contains(field), "{shown}");
+    }
+    working.stop().await;
+    let listed = shell.line(&format!("job children ai {parent}"));
+    let rows = Vec::from_iter(listed.text().lines().skip(1));
+    assert_eq!(rows.len(), 3, "{rows:?}");
+    assert_eq!(rows[0].matches(r#""page""#).count(), 2, "{rows:?}");
+    assert!(rows[1].contains(" dead ") && rows[1].contains("no such model"));
+    let first = jobs.children(&parent, 2, None).await.unwrap();
+    let rest = jobs.children(&parent, 2, first.next_page_token.as_deref());
+    let child = rest.await.unwrap().jobs.remove(0);
+    let error = child.last_error.unwrap();
+    assert!(error.contains("it is a child"), "{error}");
+    let shown = words(&shell, &format!("job get ai {}", child.id));
+    assert!(shown.contains(&format!("Parent {parent}")), "{shown}");
+
+    // These are more than a page holds, and nothing runs them.
+    let jobs = shell.node.client().jobs(&"wide".parse().unwrap());
+    let parent = submit(&jobs, "x").await;
+    let children = format!("job children wide {parent}");
+    assert_eq!(shell.line(&children).code, Some(3));
+    let api = Caller::anonymous(&shell.node);
+    let request = json!({"wait": "30s", "lock": "1h"});
+    let acquired = api.post("/v1/queues/wide/acquire", request).await.ok();
+    let token = acquired["messages"][0]["token"].as_str().unwrap();
+    let inputs = Vec::from_iter((0..1_001).map(|it| it.to_string()));
+    let all = Vec::from_iter(inputs.iter().map(|it| spawned(it)));
+    let then = spawned("merged");
+    jobs.spawn(&parent, token, &all, &then).await.unwrap();
+    eventually("the children", async || {
+        let page = jobs.children(&parent, 1, None).await;
+        require(page.is_ok(), format!("{page:?}"))
+    })
+    .await;
+    let listed = shell.line(&format!("{children} -o json")).json();
+    let listed = listed.as_array().unwrap().iter();
+    let listed = Vec::from_iter(listed.map(|it| it["input"].as_str().unwrap()));
+    assert_eq!(listed, inputs);
+    let lines = shell.line(&format!("{children} -o ndjson"));
+    assert_eq!(lines.text().lines().count(), inputs.len());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,8 +6,9 @@ mod tables;
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
-use pilgrimage::api::v1::{Job, JobId, MessageState};
+use pilgrimage::api::v1::{Job, JobId, MessageState, Priority};
 use pilgrimage::client::{Client, Idempotency, JobEvent, Jobs, Publish};
 use pilgrimage::types::{GroupName, TopicName};
 use pilgrimage_core::record::{
@@ -69,7 +70,7 @@ enum Action {
         /// The parent's id, as `submit` prints it.
         id: JobId,
     },
-    /// Submit a dead, cancelled or expired job again, and print the new job's id. The exit code is 4 in any other state.
+    /// Submit a dead or cancelled job again, and print the new job's id. The exit code is 4 in any other state.
     Retry {
         /// The queue's name.
         queue: GroupName,
@@ -104,6 +105,9 @@ struct Submit {
     /// One of the queue's topics, such as an urgent one. Default: the topic with the queue's name.
     #[arg(long, short)]
     topic: Option<TopicName>,
+    /// Default: normal.
+    #[arg(long, value_parser = priorities(), ignore_case = true, conflicts_with = "topic")]
+    priority: Option<Priority>,
     /// Replace the waiting job of this name, and do not run while another job of this name runs.
     #[arg(long, value_name = "NAME", allow_negative_numbers = true)]
     unique: Option<String>,
@@ -129,6 +133,11 @@ enum Format {
 
 fn parse_task(text: &str) -> Result<String, InvalidTaskName> {
     task_name(text).map(str::to_owned)
+}
+
+fn priorities() -> impl TypedValueParser<Value = Priority> {
+    PossibleValuesParser::new(Priority::ALL.map(Priority::as_str))
+        .try_map(|name| serde_json::from_value::<Priority>(name.to_lowercase().into()))
 }
 
 /// What `get --follow` prints for programs.
@@ -215,6 +224,7 @@ async fn submit(client: &Client, args: Submit, output: Output) -> Result<(), Fai
     });
     let mut record = Publish::new(value.clone());
     record.key = args.key;
+    let has_terms = args.unique.is_some() || args.expires.is_some();
     let span = |ms: Option<u64>| ms.map(|ms| format!("{ms}ms"));
     for (name, text) in [
         (TASK, args.task),
@@ -235,13 +245,21 @@ async fn submit(client: &Client, args: Submit, output: Output) -> Result<(), Fai
         ),
         (Format::Text, _) => {}
     }
+    // An older node would ignore the headers, but it refuses a priority.
+    let normal = (has_terms && args.topic.is_none()).then_some(Priority::Normal);
     let topic = args.topic.map_or_else(|| queue.as_str().parse(), Ok)?;
     let jobs = if args.wait.is_some() {
         jobs.awaiting()
     } else {
         jobs
     };
-    let id = jobs.submit_to(&topic, &record, Idempotency::Own).await?;
+    let id = match args.priority.or(normal) {
+        Some(priority) => {
+            jobs.submit_with_priority(priority, &record, Idempotency::Own)
+                .await?
+        }
+        None => jobs.submit_to(&topic, &record, Idempotency::Own).await?,
+    };
     let Some(wait) = args.wait else {
         return output.one(&json!({"id": id}), || id.to_string());
     };

@@ -53,6 +53,7 @@ pub(super) fn describe(job: &Job, details: bool) -> String {
         ("Task", job.task.as_deref().map(escaped)),
         ("Key", key(job)),
         ("Unique", job.unique.as_deref().map(escaped)),
+        ("Priority", job.priority.map(|it| it.to_string())),
         ("Parent", job.parent.as_ref().map(ToString::to_string)),
         ("Successor", job.successor.as_ref().map(ToString::to_string)),
         ("State", Some(state(job))),

@@ -32,7 +32,8 @@ use super::stream::Comeback;
 use super::worker::span;
 use super::{Client, ClientError, Idempotency, PAUSE_MIN, Publish, unexpected};
 use pilgrimage_api::v1::{
-    Acknowledged, IssuedToken, Job, JobId, JobProgress, JobResult, NewToken, RESULTS_SUFFIX, Snooze,
+    Acknowledged, IssuedToken, Job, JobId, JobProgress, JobResult, NewToken, Priority,
+    RESULTS_SUFFIX, Snooze,
 };
 use pilgrimage_core::types::{Code, GroupName, TopicName};
 
@@ -95,6 +96,28 @@ impl Jobs {
             lane.expect_waits();
         }
         submit_through(&lane, topic.clone(), job, idempotency).await
+    }
+
+    /// Submits a job with a priority. Its topic appears on first use, and the queue's workers need no change.
+    ///
+    /// # Errors
+    /// `conflict` if the queue or the cluster level takes no priorities; otherwise as [`submit`](Self::submit).
+    pub async fn submit_with_priority(
+        &self,
+        priority: Priority,
+        job: &Publish,
+        idempotency: Idempotency,
+    ) -> Result<JobId, ClientError> {
+        let topic = priority.topic(self.queue.as_str());
+        let topic = topic.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+        // Waits use the topic's own lane, so this one does not ask for endings.
+        let lane = self.client.lane(Destination {
+            topic: topic.clone(),
+            partition: None,
+            queue: Some(self.queue.clone()),
+            priority: Some(priority.as_str()),
+        });
+        submit_through(&lane, topic, job, idempotency).await
     }
 
     /// A job as it is now.
@@ -173,7 +196,7 @@ impl Jobs {
         call.repeatable(true).json().await
     }
 
-    /// Submits a dead, cancelled or expired job again, and returns the new job. The old one keeps its state, and names the new
+    /// Submits a dead or cancelled job again, and returns the new job. The old one keeps its state, and names the new
     /// one as `retried_as`. A second call returns the same new job.
     ///
     /// # Errors
