@@ -131,6 +131,7 @@ export type Queue = QueueSettings & {
   provisional?: boolean;
   queue: string;
   rate?: string;
+  ready_by_priority?: PriorityCounts;
   urgent?: Array<string>;
   warning?: string | null;
 };
@@ -193,6 +194,7 @@ export type Topic = {
   min_insync_replicas: number;
   name: string;
   partitions: number;
+  priority_of?: string | null;
   remote_bytes?: number;
   replication_factor: number;
   retention_bytes?: number | null;
@@ -406,6 +408,7 @@ export type Job = {
   key_base64?: string | null;
   last_error?: string | null;
   parent?: string | null;
+  priority?: Priority;
   progress?: unknown;
   result?: unknown;
   result_error?: string | null;
@@ -607,6 +610,13 @@ export type QueuePartition = QueueCounts & {
   topic: string;
 };
 
+export type PriorityCounts = {
+  critical: number;
+  high: number;
+  low: number;
+  normal: number;
+};
+
 export type Gap = {
   from: number;
   partition: number;
@@ -776,6 +786,8 @@ export type JobChildren = {
   ended: number;
   total: number;
 };
+
+export type Priority = "critical" | "high" | "normal" | "low";
 
 export type MessageState = "not_reached"
   | "excluded"

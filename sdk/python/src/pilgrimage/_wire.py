@@ -248,6 +248,9 @@ class JobChildren(TypedDict):
     total: int
 
 
+Priority = Literal["critical", "high", "normal", "low"]
+
+
 MessageState = Literal["not_reached", "excluded", "delayed", "in_flight", "retrying", "done", "replaced", "cancelled", "dead", "expired", "skipped", "unknown"]
 
 
@@ -266,6 +269,7 @@ class Job(TypedDict):
     key_base64: NotRequired[str | None]
     last_error: NotRequired[str | None]
     parent: NotRequired[str | None]
+    priority: NotRequired[Priority]
     progress: NotRequired[Any]
     result: NotRequired[Any]
     result_error: NotRequired[str | None]
@@ -416,6 +420,15 @@ class QueuePartition(QueueCounts):
     topic: str
 
 
+class PriorityCounts(TypedDict):
+    """A number of jobs for each priority."""
+
+    critical: int
+    high: int
+    low: int
+    normal: int
+
+
 class Queue(QueueSettings):
     """A queue."""
 
@@ -434,6 +447,7 @@ class Queue(QueueSettings):
     provisional: NotRequired[bool]
     queue: str
     rate: NotRequired[str]
+    ready_by_priority: NotRequired[PriorityCounts]
     urgent: NotRequired[list[str]]
     warning: NotRequired[str | None]
 
@@ -643,6 +657,7 @@ class Topic(TypedDict):
     min_insync_replicas: int
     name: str
     partitions: int
+    priority_of: NotRequired[str | None]
     remote_bytes: NotRequired[int]
     replication_factor: int
     retention_bytes: NotRequired[int | None]

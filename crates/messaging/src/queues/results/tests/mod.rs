@@ -79,10 +79,10 @@ fn a_reader_waits_for_no_copy_that_a_failover_can_lose() {
         batch: Bytes::new(),
     };
     let find = |context: &mut Context<'_>| FindUncopiedResults(topic, Awaited::All).apply(context);
-    drop(coordinator.ask(|context| outbox::push(context, 1, append.clone())));
+    drop(coordinator.ask(|context| outbox::push(context, 1, append.clone(), None)));
     coordinator.begin_append();
     coordinator.commit();
-    drop(coordinator.ask(|context| outbox::push(context, 2, append)));
+    drop(coordinator.ask(|context| outbox::push(context, 2, append, None)));
     let (_, mut outcome) = coordinator.ask(find);
     coordinator.fail_over(false);
     assert!(outcome.try_recv().is_err());
@@ -100,7 +100,7 @@ fn a_reader_of_a_topic_without_uncopied_results_waits_for_no_commit() {
         partition: Partition(0),
         batch: Bytes::new(),
     };
-    drop(coordinator.ask(|context| outbox::push(context, 1, append)));
+    drop(coordinator.ask(|context| outbox::push(context, 1, append, None)));
     coordinator.begin_append();
     let (awaited, mut outcome) =
         coordinator.ask(|context| FindUncopiedResults(other, Awaited::All).apply(context));
