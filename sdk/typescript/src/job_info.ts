@@ -75,7 +75,7 @@ export function errorOf(job: JobInfo): string | undefined {
 }
 
 /** The details are enumerable only on request, because older programs compare whole jobs, or send them to browsers. */
-export function jobInfo<Result, Progress>(job: wire.Job & Pick<JobDetails, "priority">, enumerable = false): JobInfo<Result, Progress> {
+export function jobInfo<Result, Progress>(job: wire.Job, enumerable = false): JobInfo<Result, Progress> {
   const info = {
     id: job.id,
     key: keyOf(job),
