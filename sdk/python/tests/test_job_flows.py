@@ -103,9 +103,8 @@ def test_children_continue_the_trace_of_their_parent(client, name):
     assert {int(trace.split("-")[1], 16) for trace in traces} == {span.get_span_context().trace_id}
 
 
-def test_the_most_children_fit_although_their_trace_does_not():
-    trace = {"traceparent": "0" * 100}
-    fields = spawn_fields(range(100_000), None, "queue", False, trace)
-    assert (len(json.loads(b"{%b}" % fields)["children"]), b"traceparent" in fields) == (100_000, False)
+def test_the_most_children_fit_into_a_request():
+    fields = spawn_fields(range(100_000), None, "queue", False)
+    assert len(json.loads(b"{%b}" % fields)["children"]) == 100_000
     with pytest.raises(Reject, match="at most 100,000 children"):
-        spawn_fields(range(100_001), None, "queue", False, trace)
+        spawn_fields(range(100_001), None, "queue", False)

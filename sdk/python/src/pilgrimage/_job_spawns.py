@@ -37,7 +37,6 @@ class CallOptions:
                 raise ValueError(f"a child or then can have the header {name!r} only once")
             found[name] = value
         self.queue, self.task, self.expires = queue, found.get("task"), EXPIRES_HEADER in found
-        self.is_traced = any(name.lower() in ("traceparent", "tracestate") for name in found)
         self.of_then, self.of_child = _members(found), _members(dict(expiry_header(default_expires)) | found)
 
 
@@ -71,19 +70,19 @@ def _call_of(item: object, queue: str, needs_task: bool) -> Call[object]:
     return call
 
 
-def spawn_fields(children: Iterable[object], then: object, queue: str, needs_task: bool, trace: Mapping[str, str]) -> bytes:
+def spawn_fields(children: Iterable[object], then: object, queue: str, needs_task: bool) -> bytes:
     """The members `children` and `then` of the request. Raises `Reject` for what no retry would change."""
     if isinstance(children, str | bytes | Mapping | Call):
         raise Reject(f"spawn takes several children, such as a list, not one {type(children).__name__}")
     last = _call_of(then, queue, needs_task)
     if last._options.expires:
         raise Reject("then cannot expire, because it must run once the children have ended")
-    entries = [(last._value, last._options.of_then, last._options.is_traced)]
+    entries = [_ENTRY[:-1] % (last._value, last._options.of_then)]
     overhead = len(_ENTRY % (b"", b""))
     size = _ENVELOPE_BYTES + overhead + len(last._value) + len(last._options.of_then)
     for child in children:
         call = _call_of(child, queue, needs_task)
-        entries.append((call._value, call._options.of_child, call._options.is_traced))
+        entries.append(_ENTRY[:-1] % (call._value, call._options.of_child))
         size += overhead + len(call._value) + len(call._options.of_child)
         if len(entries) > _MAX_CHILDREN + 1:
             raise Reject(f"a job can spawn at most {_MAX_CHILDREN:,} children; let then spawn the next ones")
@@ -91,8 +90,4 @@ def spawn_fields(children: Iterable[object], then: object, queue: str, needs_tas
             break
     if size > _MAX_BYTES:
         raise Reject(f"the children and then of a job can have at most {_MAX_BYTES // 2**20} MiB together; pass ids in place of data")
-    # Tracing must not make a spawn too large.
-    context = _members(trace)
-    context = context if size + len(entries) * (len(context) + 1) <= _MAX_BYTES else b""
-    encoded = [_ENTRY[:-1] % (value, own if is_traced or not context else b",".join(filter(None, (own, context)))) for value, own, is_traced in entries]
-    return json_list(encoded[1:], b'"children":', b',"then":%b' % encoded[0])
+    return json_list(entries[1:], b'"children":', b',"then":%b' % entries[0])

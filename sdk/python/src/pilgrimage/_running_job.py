@@ -24,7 +24,6 @@ from ._outcomes import Outcome, Reject
 from ._records import Message, decode_message
 from ._stacks import present_traceback
 from ._thread_calls import THREAD_CALLS
-from ._trace import current_trace
 from ._transport import log
 
 R = TypeVar("R")
@@ -285,7 +284,7 @@ class RunningJob(Message):
         try:
             if PARENT_HEADER in self.headers and CHILDREN_HEADER not in self.headers:
                 raise Reject("a child cannot spawn children, but the then of its parent can")
-            fields = spawn_fields(children, then, unquote(attempt.route.rpartition("/")[2]), attempt.runs_task, current_trace())
+            fields = spawn_fields(children, then, unquote(attempt.route.rpartition("/")[2]), attempt.runs_task)
         except Reject as refusal:
             raise logged(attempt, refusal) from None
         attempt.has_spawned = True
