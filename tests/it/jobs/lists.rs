@@ -104,7 +104,7 @@ async fn each_state_and_key_lists_its_jobs_once_and_the_newest_first() {
     api.caller
         .get(&format!("{JOBS}?state=failed"))
         .await
-        .failed(400, "dead or cancelled");
+        .failed(400, "cancelled or expired");
     api.caller
         .get(&format!("{JOBS}?state=all&page_token=ai/0/1"))
         .await

@@ -275,6 +275,11 @@ async fn a_priority_is_refused_where_a_stale_version_could_run_after_it() {
     let urgent = json!({"topics": ["ai", "ai.now"], "urgent": ["ai.now"]});
     let warned = caller.put(QUEUE, urgent).await;
     assert!(warned.header("pilgrimage-warning").contains("unique job"));
+    let ordered = json!({"key_ordered": true});
+    caller.put("/v1/queues/mail", ordered).await.success();
+    let jobs = json!({"jobs": [{"value": 1}]});
+    let refused = caller.post("/v1/queues/mail/jobs?priority=low", jobs);
+    refused.await.failed(409, "key_ordered");
 }
 
 #[tokio::test]

@@ -166,6 +166,13 @@ async fn a_join_follows_its_children_and_reads_their_outcomes_in_pages() {
     let node = Node::start_in(node.storage(), &[]).await;
     let (api, path) = (Api::of(&node), format!("{JOBS}/{parent}"));
     api.post(&format!("{path}/spawn"), request.clone()).await;
+    api.get(QUEUE).await;
+    let latest = json!({"latest_per_key": true});
+    let refused = api.caller.put(QUEUE, latest).await;
+    assert!(
+        refused.body.contains("no message is unfinished"),
+        "{refused:?}"
+    );
     let children = take(&api, 3).await;
     assert_eq!(children[0]["key"], "ada");
     let mut nested = request;
@@ -223,6 +230,8 @@ async fn the_most_children_fit_256_mib_and_are_cancelled_with_their_parent() {
     );
     assert_eq!(job(&api, &id_of(&running[0])).await["state"], "cancelled");
     assert!(has_none(&api).await);
+    let retry = format!("{JOBS}/{parent}/retry");
+    (api.caller.post(&retry, json!({})).await).failed(409, "submit their parent again");
     request["children"] = json!(vec![json!({"value": 0}); 100_001]);
     let path = format!("{JOBS}/{parent}/spawn");
     (api.caller.post(&path, request).await).failed(400, "100,000");
@@ -234,8 +243,11 @@ async fn the_results_of_children_outlast_retention_until_their_join_has_ended() 
     let node = Node::start().await;
     let api = Api::of(&node);
     for topic in ["ai.results", "clock"] {
-        api.put(&format!("/v1/topics/{topic}"), json!({"retention": "1s"}))
-            .await;
+        api.put(
+            &format!("/v1/topics/{topic}"),
+            json!({"retention_ms": 1_000}),
+        )
+        .await;
     }
     let (parent, _) = spawn(&api, 1).await;
     let child = take(&api, 1).await.remove(0);
@@ -273,4 +285,23 @@ async fn a_name_spans_topics_but_a_caller_sees_only_those_that_it_may_read() {
     let seen = reader.get(&format!("{JOBS}/{old}?input=true")).await.ok();
     let seen = json!([seen["state"], seen["input"], seen["result"]]);
     assert_eq!(seen, json!(["replaced", 1, null]));
+}
+
+#[tokio::test]
+async fn the_last_job_of_a_name_in_one_request_runs_whatever_its_key() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.caller.create("ai", json!({"partitions": 4})).await;
+    let jobs = (0..24).map(|n| {
+        let headers = json!({"job-unique": format!("doc {}", n % 6)});
+        json!({"value": n, "key": format!("user {n}"), "headers": headers})
+    });
+    let jobs = json!({"jobs": Vec::from_iter(jobs)});
+    api.caller.post(JOBS, jobs).await.success();
+    let values = take(&api, 6)
+        .await
+        .into_iter()
+        .map(|it| it["value"].clone());
+    assert_eq!(Vec::from_iter(values), [18, 19, 20, 21, 22, 23]);
+    assert!(has_none(&api).await);
 }

@@ -6,6 +6,7 @@ mod endings;
 mod events;
 pub(super) mod list;
 pub(super) mod submit;
+mod terms;
 pub(super) mod workers;
 
 use axum::extract::FromRequestParts;

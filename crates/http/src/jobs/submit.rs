@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use utoipa::IntoParams;
 
 use super::endings::{Endings, refusals};
+use super::terms::{self, Terms};
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::body::flowing;
@@ -35,8 +36,7 @@ use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::jobs::{JobEndings, JobLabels, results_topic};
 use pilgrimage_broker::{Once, Produce};
 use pilgrimage_core::auth::{Operation, Resource};
-use pilgrimage_core::record::{JOB_EXPIRES, JOB_UNIQUE, partition_for_key};
-use pilgrimage_core::types::{GroupName, Partition, Priority, TopicName, limits};
+use pilgrimage_core::types::{GroupName, Priority, TopicName, limits};
 use pilgrimage_render::json_out::put;
 
 /// The new jobs of one request, and also its earlier ones.
@@ -231,29 +231,6 @@ async fn listen(
     Ok(app.jobs.endings(queue, count, caller.shared_user())?)
 }
 
-/// Tells the queue if jobs are unique or expire, and returns whether any does.
-async fn prepare_terms(
-    app: &AdmittedApp,
-    (queue, topic): (&GroupName, &TopicName),
-    records: &mut [Addressed],
-) -> Result<bool, ApiError> {
-    let has = |header| records.iter().any(|it| it.1.header_text(header).is_some());
-    let has_names = has(JOB_UNIQUE);
-    if !has_names && !has(JOB_EXPIRES) {
-        return Ok(false);
-    }
-    app.jobs.admit_terms(queue, topic, has_names).await?;
-    // Only a partition has an order, so the jobs of a name share one unless a key or the caller chooses it.
-    if let Ok(count @ 2..) = app.reader.partition_count(topic) {
-        for (partition, record) in records.iter_mut().filter(|it| it.1.key.is_none()) {
-            let name = record.header_text(JOB_UNIQUE);
-            *partition =
-                partition.or(name.map(|it| Partition(partition_for_key(it.as_bytes(), count))));
-        }
-    }
-    Ok(true)
-}
-
 /// The topic of a priority, for a caller that may write its `base`.
 async fn admit_priority(
     app: &AdmittedApp,
@@ -278,7 +255,7 @@ async fn admit_priority(
 struct NewJobs {
     topic: TopicName,
     records: Vec<Addressed>,
-    has_terms: bool,
+    terms: Terms,
     once: Once,
     share: Share,
 }
@@ -332,9 +309,9 @@ impl NewJobs {
         };
         place_list_by_key(app, &topic, &mut records, &list).await?;
         records.iter_mut().for_each(|it| common.add_to(&mut it.1));
-        let has_terms = prepare_terms(app, (queue, &topic), &mut records).await?;
+        let terms = terms::prepare(app, (queue, &topic), &mut records).await?;
         Ok(Some(Self {
-            has_terms,
+            terms,
             topic,
             records,
             once,
@@ -354,15 +331,17 @@ impl NewJobs {
             once: self.once,
             ..Produce::default()
         };
+        self.terms.separate().await;
         let produced = append(app, &topic, self.records, &how, encode, &parts.headers).await;
         let produced = produced.map_err(|error| error.in_topic(topic.as_str()))?;
+        self.terms.separate().await;
         let ids = produced
             .places
             .iter()
             .map(|it| JobId::new(topic.clone(), it.partition.0, it.offset.0, it.timestamp.0));
         Ok(Stored {
             jobs: ids.zip(labels).collect(),
-            are_known: !produced.replayed && !encode && !self.has_terms,
+            are_known: !produced.replayed && !encode && self.terms == Terms::None,
             is_replayed: produced.replayed,
             share: self.share,
         })

@@ -86,7 +86,7 @@ impl Results {
 
 impl FollowedJob {
     /// The number of its children, if it is the job that follows them and not a copy of that.
-    fn child_count(&self) -> Option<u32> {
+    pub(super) fn child_count(&self) -> Option<u32> {
         self.origin.labels.terms.as_ref()?.children
     }
 

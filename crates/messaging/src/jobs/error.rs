@@ -67,6 +67,10 @@ pub enum JobError {
     Replaced(JobId),
     #[error("the dead letter of job {0} is not stored yet; try again shortly")]
     LetterUncopied(JobId),
+    #[error(
+        "queue {0} has key_ordered, so it takes no priorities: a key's jobs keep their order only within one priority"
+    )]
+    OrderedPriorities(GroupName),
     #[error("the job cannot spawn, because {0}")]
     CannotSpawn(&'static str),
     #[error("a job has at most 100,000 children, and these are {0}; spawn the rest from `then`")]
@@ -75,6 +79,10 @@ pub enum JobError {
         "the children of a job have at most {0} MiB, each with its parent's key and id; spawn the rest from `then`"
     )]
     SpawnTooLarge(usize),
+    #[error(
+        "job {0} was cancelled together with the children that it follows, so a retry would lack their results; submit their parent again"
+    )]
+    CancelledSpawn(JobId),
     #[error("child {0}: {1}")]
     InvalidChild(usize, String),
     #[error("job {0} has not spawned any children")]
@@ -120,8 +128,10 @@ impl JobError {
             Self::TooScattered(_) => Code::LimitReached,
             Self::ConsumesResults(_)
             | Self::NoPriorities(..)
+            | Self::OrderedPriorities(_)
             | Self::UnrelatedTopic(..)
             | Self::NotRetryable(_)
+            | Self::CancelledSpawn(_)
             | Self::EndingForgotten(_)
             | Self::LetterHandled(_)
             | Self::Replaced(_) => Code::Conflict,

@@ -36,6 +36,7 @@ impl Jobs {
         let unrelated = || Err(JobError::UnrelatedTopic(queue.clone(), topic.clone()));
         match uptake {
             Some(Uptake::LatestPerKey) => return refuse("has latest_per_key"),
+            Some(Uptake::KeyOrdered) => return Err(JobError::OrderedPriorities(queue.clone())),
             Some(Uptake::Letters) => return unrelated(),
             Some(Uptake::Consumed | Uptake::Unknown) | None => {}
         }

@@ -6,7 +6,7 @@ use crate::dead_letters::of_key::{Depth, FoundLetter};
 use pilgrimage_api::v1::JobId;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::Partition;
-use pilgrimage_engine::queue::{Outcome, Status};
+use pilgrimage_engine::queue::{JobStatus, Outcome, Status};
 
 impl FollowedJob {
     /// Returns the job that retries this one, which is the same each time.
@@ -16,6 +16,12 @@ impl FollowedJob {
         if let Some(copy) = self.summary().retried_as {
             self.settle(&self.letters(Depth::All).await?).await?;
             return Ok(copy);
+        }
+        let is_unbegun = |it: &JobStatus| {
+            it.status == Status::Ended(Outcome::Cancelled) && it.token.attempt() == 0
+        };
+        if self.child_count().is_some() && self.status().is_some_and(is_unbegun) {
+            return Err(JobError::CancelledSpawn(self.id.clone()));
         }
         let (letter, others) = self.letters_to_retry().await?;
         // First, or a concurrent retry could find one of them pending, and send it too.

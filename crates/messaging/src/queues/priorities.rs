@@ -23,6 +23,8 @@ pub(crate) enum Uptake {
     Unknown,
     /// The job would not replace the others of its key.
     LatestPerKey,
+    /// The job would not keep its place among those of its key.
+    KeyOrdered,
     /// The queue's dead letters go there.
     Letters,
 }
@@ -37,6 +39,7 @@ coordinator_request!(
         let queue = find(context, &request.0)?;
         let uptake = match queue.is_latest_per_key() {
             true => Uptake::LatestPerKey,
+            false if queue.settings().key_ordered => Uptake::KeyOrdered,
             false if queue.settings().dead_letter.as_ref() == Some(&request.1) => Uptake::Letters,
             false if is_known => Uptake::Consumed,
             false => Uptake::Unknown,

@@ -4,10 +4,11 @@ use crate::queue::Queue;
 
 impl Queue {
     /// Whether the queue has delivered or delayed a message that is unfinished, or has finished one ahead of
-    /// others. It does not know the keys of those.
+    /// others. It does not know the keys of those. Children count too, because they would replace each other.
     pub fn has_work_in_progress(&self) -> bool {
         let mut shares = self.slots().filter_map(|slot| self.share(slot));
         shares.any(|share| share.done() < share.unseen.last().map_or(0, |rest| rest.start))
+            || self.oldest_join().is_some()
     }
 
     /// Turns on the modes that are true. The queue must have no work in progress, and must then be written as a whole.

@@ -84,11 +84,14 @@ impl Queue {
 
     /// The time from which an unfinished join may read results. Until the scans have caught up once, that is any time.
     pub fn results_needed_since(&self) -> Option<Timestamp> {
-        if !self.has_terms() {
-            return None;
-        } else if !self.agenda.terms.knows_joins {
-            return Some(Timestamp(0));
+        match self.has_terms() && !self.agenda.terms.knows_joins {
+            true => Some(Timestamp(0)),
+            false => self.oldest_join(),
         }
+    }
+
+    /// The timestamp of the oldest unfinished join that it knows.
+    pub(crate) fn oldest_join(&self) -> Option<Timestamp> {
         let shares = self.topics.values().flat_map(|it| &it.shares);
         let firsts = shares.filter_map(|share| {
             let is_unfinished =
