@@ -305,3 +305,27 @@ async fn the_last_job_of_a_name_in_one_request_runs_whatever_its_key() {
     assert_eq!(Vec::from_iter(values), [18, 19, 20, 21, 22, 23]);
     assert!(has_none(&api).await);
 }
+
+#[tokio::test]
+async fn a_later_submit_with_a_lower_priority_keeps_the_higher_one() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    let plain = json!({"value": 0});
+    for (priority, job) in [
+        ("normal", plain),
+        ("critical", unique(1)),
+        ("low", unique(2)),
+    ] {
+        let path = format!("{JOBS}?priority={priority}");
+        api.caller
+            .post(&path, json!({"jobs": [job]}))
+            .await
+            .success();
+    }
+    // This scans the name, so that its newest job is not in the read that finds its place.
+    api.shows(QUEUE, "/counts/ready", json!(2)).await;
+    for value in [2, 0] {
+        assert_eq!(take(&api, 1).await[0]["value"], value);
+    }
+    assert!(has_none(&api).await);
+}

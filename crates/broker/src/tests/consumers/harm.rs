@@ -143,7 +143,6 @@ async fn the_next_message_of_a_key_waits_for_the_records_that_are_made_of_the_on
             appends: vec![append],
             holds: None,
             appended: Vec::new(),
-            parent: None,
         },
     };
     broker

@@ -398,7 +398,6 @@ async fn messages_of_a_transaction_that_nobody_decides_are_given_back() {
             appends: Vec::new(),
             holds: Some(queue.clone()),
             appended: Vec::new(),
-            parent: None,
         },
     };
     let topic = broker.features.coordinators.groups_topic().await.unwrap();
@@ -444,7 +443,6 @@ async fn a_transaction_is_brought_to_its_end_in_the_queue_that_was_not_told() {
         appends: Vec::new(),
         holds: Some(queue.clone()),
         appended: Vec::new(),
-        parent: None,
     };
     broker
         .features

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::turns::Search;
 use crate::queue::delivery::reserve::{max_partitions, turns};
 use crate::queue::state::agenda::{Agenda, Look, LookKind};
-use crate::queue::{MessageId, Moment, Queue, Slot, bounds};
+use crate::queue::{Key, MessageId, Moment, Queue, Slot, bounds};
 
 impl Agenda {
     /// Until when deliveries wait because the queue remembers the rates of too many keys.
@@ -119,13 +119,23 @@ impl Queue {
         let (mut chosen, mut from) = (Vec::new(), Search::default());
         let mut windows = BTreeMap::<Slot, usize>::new();
         let room = self.agenda.room_for_turns();
+        let mut promoted = self.ready_promoted().into_iter();
         while chosen.len() < max {
             from.is_full = room <= chosen.len();
             let Agenda { turns, ready, .. } = &mut self.agenda;
             let is_open = |slot| ready.contains(&slot) && windows.get(&slot) != Some(&0);
-            let next = turns
-                .as_mut()
-                .and_then(|it| it.reserve_next(&mut from, &is_open));
+            let next = turns.as_mut().and_then(|turns| {
+                // It has the turn of its placeholder, whose priority may have been higher.
+                let may_go =
+                    |(key, id): &(Key, MessageId)| is_open(id.slot) && turns.limit(*key).is_none();
+                match promoted.find(may_go) {
+                    Some((key, id)) => {
+                        turns.reserve(key, id);
+                        Some(id)
+                    }
+                    None => turns.reserve_next(&mut from, &is_open),
+                }
+            });
             let Some((id, editor)) = next.and_then(|id| Some((id, self.edit(id.slot)?))) else {
                 break;
             };

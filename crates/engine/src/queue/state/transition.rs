@@ -360,7 +360,6 @@ impl PartitionEditor<'_> {
     }
 
     pub(crate) fn set_ready(&mut self, offset: u64, entry: Entry, is_ready: bool) {
-        let is_promoted = self.share.live.terms.promoted.contains(&offset);
         let (ready, id) = (&mut self.share.live.ready, self.slot.message(offset));
         if let Some(turns) = &mut self.agenda.turns {
             let (was_ready, was_reserved) = (ready.contains(offset), ready.is_reserved(offset));
@@ -368,9 +367,9 @@ impl PartitionEditor<'_> {
                 turns.on_ready(
                     entry.key,
                     id,
-                    Precedence::of(entry.was_leased() || is_promoted, was_reserved),
+                    Precedence::of(entry.was_leased(), was_reserved),
                 );
-                if entry.keeps_turn() || is_promoted {
+                if entry.keeps_turn() {
                     turns.return_turn(entry.key);
                 }
             } else if !is_ready && (was_ready || was_reserved) {

@@ -11,7 +11,7 @@ use super::names::{Progress, Submit, Submits};
 use crate::queue::delivery::acquire::Acquiring;
 use crate::queue::delivery::read::{AT_ONCE, due_time};
 use crate::queue::state::agenda::{Look, LookKind};
-use crate::queue::{Candidate, Found, MessageId, Queue, Step};
+use crate::queue::{Candidate, Found, Key, MessageId, Queue, Step};
 
 /// For how many milliseconds a placeholder without a deadline can be postponed. Retention keeps the log from it on.
 const PLACEHOLDER_MS: i64 = 3_600_000;
@@ -218,6 +218,18 @@ impl Queue {
         }
         // The next reservation begins with it.
         (self.agenda.turn_again, self.agenda.due_streak) = (id.slot, 0);
+    }
+
+    /// The promoted messages that wait only for a consumer, with their keys.
+    pub(crate) fn ready_promoted(&self) -> Vec<(Key, MessageId)> {
+        let slots = self.agenda.ready.iter().take_while(|_| self.has_terms());
+        let shares = slots.filter_map(|slot| Some((*slot, self.share(*slot)?)));
+        let all = shares.flat_map(|(slot, share)| {
+            let promoted = share.live.terms.promoted.iter();
+            let ready = promoted.filter(|it| share.live.ready.contains(**it));
+            ready.filter_map(move |it| Some((share.open.get(it)?.key, slot.message(*it))))
+        });
+        all.collect()
     }
 
     /// The looks for the promoted messages whose records the reservation's scans have read, with the index of that scan.
