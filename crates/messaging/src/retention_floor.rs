@@ -9,8 +9,8 @@ use futures_util::{StreamExt, stream};
 use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::dead_letters::{DeadLetters, LetterCursor};
-use crate::jobs::results_topic;
 use crate::queues::Queues;
+use crate::queues::results::records::results_topic;
 use pilgrimage_core::types::{GroupName, LeaderEpoch, Offset, Partition, TopicId, TopicName};
 use pilgrimage_node::node::rpc::PartitionKey;
 use pilgrimage_node::node::{HeldTopic, Holder, Node, Topic};

@@ -40,7 +40,7 @@ impl FollowedJob {
         Ok(successor.filter(|it| it.spawn.is_some() || !has_run))
     }
 
-    /// The job that a placeholder waits for, and its status at that moment.
+    /// The job that an anchor waits for, and its status at that moment.
     pub(super) fn awaited_successor(&self) -> Option<(JobId, JobStatus)> {
         let status = self.status()?;
         let (at, timestamp) = status.successor?;

@@ -143,7 +143,7 @@ impl Queue {
         let slot = self.slot(topic, partition)?;
         let share = self.share(slot)?;
         let mut unseen = share.unseen.clone();
-        for offset in share.live.terms.placeholders.keys().rev() {
+        for offset in share.live.terms.anchors.keys().rev() {
             unseen.remove(*offset..offset + 1);
         }
         for passed in &self.agenda.passed {

@@ -107,7 +107,7 @@ impl Queue {
         draft.extend(cancelled.map(|slot| (slot.message(offset), Step::Cancelled)));
         changes.extend(self.take(&mut draft, now));
         if let Some(id) = id.filter(|_| outcome == Cancellation::Cancelled) {
-            changes.extend(submit.and_then(|it| self.end_placeholders(&it, now)));
+            changes.extend(submit.and_then(|it| self.end_anchors(&it, now)));
             changes.extend(self.cancel_children(id, now));
         }
         Ok((outcome, changes))

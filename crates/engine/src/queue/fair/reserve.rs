@@ -125,7 +125,7 @@ impl Queue {
             let Agenda { turns, ready, .. } = &mut self.agenda;
             let is_open = |slot| ready.contains(&slot) && windows.get(&slot) != Some(&0);
             let next = turns.as_mut().and_then(|turns| {
-                // It has the turn of its placeholder, whose priority may have been higher.
+                // It has the turn of its anchor, whose priority may have been higher.
                 let may_go =
                     |(key, id): &(Key, MessageId)| is_open(id.slot) && turns.limit(*key).is_none();
                 match promoted.find(may_go) {

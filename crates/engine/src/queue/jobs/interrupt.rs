@@ -18,7 +18,7 @@ impl Queue {
     ) -> Result<(Cancellation, Vec<Change>), CancelError> {
         // Its caller goes on to the job that has replaced it.
         let share = (self.slot(at.topic, at.partition)).and_then(|it| self.share(it));
-        if share.is_some_and(|it| it.live.terms.placeholders.contains_key(&at.offset.0)) {
+        if share.is_some_and(|it| it.live.terms.anchors.contains_key(&at.offset.0)) {
             return Ok((Cancellation::Finished, Vec::new()));
         }
         let cancelled = self.cancel_permanently(at, now)?;

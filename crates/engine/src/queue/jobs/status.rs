@@ -32,7 +32,7 @@ pub struct JobStatus {
     /// The job that retries it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retried_as: Option<RetriedAs>,
-    /// If it is the placeholder of a unique name, the job that will run in its place, with its timestamp. From cluster
+    /// If it is the anchor of a unique name, the job that will run in its place, with its timestamp. From cluster
     /// level 10.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor: Option<(Position, Timestamp)>,

@@ -214,7 +214,7 @@ impl SharePartition {
             }
             done = done.min(*offset);
         }
-        let hidden = self.hide_placeholders(&mut counts, (start, &unseen), wall);
+        let hidden = self.hide_anchors(&mut counts, (start, &unseen), wall);
         let seen = unseen.last().map_or(0, |rest| rest.start);
         let gaps = unseen.iter().rev().skip(1);
         let skipped: u64 = gaps.map(|range| range.end - range.start).sum();
@@ -227,15 +227,15 @@ impl SharePartition {
         (done, seen, counts)
     }
 
-    /// Takes the placeholders of unique names out of the counts, and returns how many of them are `unseen`.
-    fn hide_placeholders(
+    /// Takes the anchors of unique names out of the counts, and returns how many of them are `unseen`.
+    fn hide_anchors(
         &self,
         counts: &mut Counts,
         (start, unseen): (u64, &Ranges),
         wall: Timestamp,
     ) -> u64 {
         let mut hidden = 0;
-        for &offset in self.live.terms.placeholders.range(start..).map(|it| it.0) {
+        for &offset in self.live.terms.anchors.range(start..).map(|it| it.0) {
             let is_due = match self.entry(offset).map(|it| it.stage) {
                 Some(Stage::Kept { at }) => at <= wall,
                 Some(_) => continue,

@@ -62,7 +62,7 @@ impl Queue {
             None => share.status_without_entry(offset),
         };
         match status {
-            Status::Undelivered(_) if share.live.terms.placeholders.contains_key(&offset) => {
+            Status::Undelivered(_) if share.live.terms.anchors.contains_key(&offset) => {
                 Status::Ended(Outcome::Replaced)
             }
             _ => status,

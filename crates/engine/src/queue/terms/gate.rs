@@ -13,8 +13,8 @@ use crate::queue::delivery::read::{AT_ONCE, due_time};
 use crate::queue::state::agenda::{Look, LookKind};
 use crate::queue::{Candidate, Found, Key, MessageId, Queue, Step};
 
-/// For how many milliseconds a placeholder without a deadline can be postponed. Retention keeps the log from it on.
-const PLACEHOLDER_MS: i64 = 3_600_000;
+/// For how many milliseconds an anchor without a deadline can be postponed. Retention keeps the log from it on.
+const ANCHOR_MS: i64 = 3_600_000;
 /// For how many milliseconds a job waits whose older records cannot be finished yet.
 const RETRY_MS: u64 = 1_000;
 
@@ -189,7 +189,7 @@ impl Queue {
         if due <= plan.wall || is_promoted {
             return true;
         }
-        let is_recent = plan.wall.0 < terms.submitted_at.0.saturating_add(PLACEHOLDER_MS);
+        let is_recent = plan.wall.0 < terms.submitted_at.0.saturating_add(ANCHOR_MS);
         if is_undelivered && (is_recent || deadline.is_some()) {
             plan.draft.extend([(id, Step::Kept(due_time(due), None))]);
         } else {

@@ -16,7 +16,7 @@ use crate::queue::{Change, MessageId, Moment, Outcome, Position, Queue, Slot, St
 pub struct Replacement {
     /// The job that has ended.
     pub replaced: (Position, Timestamp),
-    /// The placeholder of its name, or the job that runs in its place.
+    /// The anchor of its name, or the job that runs in its place.
     pub successor: (Position, Timestamp),
 }
 
@@ -67,10 +67,10 @@ impl Queue {
         Some((position, submit.timestamp()))
     }
 
-    /// The job that a placeholder waits for.
+    /// The job that an anchor waits for.
     pub(crate) fn successor_of(&self, id: MessageId, now: Moment) -> Option<(Position, Timestamp)> {
-        let placeholders = &self.share(id.slot)?.live.terms.placeholders;
-        let newest = self.submits(*placeholders.get(&id.offset.0)?, now).newest;
+        let anchors = &self.share(id.slot)?.live.terms.anchors;
+        let newest = self.submits(*anchors.get(&id.offset.0)?, now).newest;
         self.job_of(&newest.filter(|it| it.id() != id)?)
     }
 
@@ -94,24 +94,21 @@ impl Queue {
         true
     }
 
-    /// Removes a record from its name, and returns whether it was a placeholder.
+    /// Removes a record from its name, and returns whether it was an anchor.
     pub(super) fn forget_submit(&mut self, submit: Submit) -> bool {
         self.agenda.terms.remove(submit);
-        self.mark_placeholder(&submit, false)
+        self.mark_anchor(&submit, false)
     }
 
     /// Returns whether it was one.
-    fn mark_placeholder(&mut self, submit: &Submit, is_one: bool) -> bool {
+    fn mark_anchor(&mut self, submit: &Submit, is_one: bool) -> bool {
         let Some(editor) = self.edit(submit.id().slot) else {
             return false;
         };
-        let (placeholders, offset) = (
-            &mut editor.share.live.terms.placeholders,
-            submit.id().offset,
-        );
+        let (anchors, offset) = (&mut editor.share.live.terms.anchors, submit.id().offset);
         match is_one {
-            true => placeholders.insert(offset.0, submit.name).is_some(),
-            false => placeholders.remove(&offset.0).is_some(),
+            true => anchors.insert(offset.0, submit.name).is_some(),
+            false => anchors.remove(&offset.0).is_some(),
         }
     }
 
@@ -154,7 +151,7 @@ impl Queue {
     pub(super) fn current_submits(&mut self, plan: &mut Plan, name: Name) -> Submits {
         let mut submits = self.submits(name, plan.now);
         for finished in std::mem::take(&mut submits.finished) {
-            // Retention may have deleted a placeholder, to which other jobs lead.
+            // Retention may have deleted an anchor, to which other jobs lead.
             if self.forget_submit(finished)
                 && let Some(newest) = &submits.newest
             {
@@ -162,7 +159,7 @@ impl Queue {
             }
         }
         if let Some(newest) = &submits.newest {
-            self.mark_placeholder(newest, false);
+            self.mark_anchor(newest, false);
         }
         submits
     }
@@ -179,19 +176,19 @@ impl Queue {
                 *known = submit;
             }
         }
-        // Each job leads to a placeholder, so that the chain from a busy name's first job stays short.
+        // Each job leads to an anchor, so that the chain from a busy name's first job stays short.
         let successor = oldest.values().next().copied().unwrap_or(newest);
         for (older, _) in submits.older {
             if oldest.values().any(|it| *it == older) || !self.replace(plan, older, &successor) {
-                self.mark_placeholder(&older, true);
-                self.hasten_placeholder(plan, &older, newest.due());
+                self.mark_anchor(&older, true);
+                self.hasten_anchor(plan, &older, newest.due());
             }
         }
     }
 
-    /// With `key_ordered`, the newest record waits behind its placeholder, which must therefore not be due later.
-    fn hasten_placeholder(&self, plan: &mut Plan, placeholder: &Submit, due: Timestamp) {
-        let id = placeholder.id();
+    /// With `key_ordered`, the newest record waits behind its anchor, which must therefore not be due later.
+    fn hasten_anchor(&self, plan: &mut Plan, anchor: &Submit, due: Timestamp) {
+        let id = anchor.id();
         let share = self.share(id.slot).filter(|_| self.settings.key_ordered);
         let stage = share.and_then(|it| Some(it.open.get(&id.offset.0)?.stage));
         if matches!(stage, Some(Stage::Kept { at }) if due.max(plan.wall) < at) {
@@ -199,17 +196,17 @@ impl Queue {
         }
     }
 
-    /// The entry of a waiting job, if that may have placeholders.
+    /// The entry of a waiting job, if that may have anchors.
     pub(crate) fn covering_submit(&self, id: MessageId, now: Moment) -> Option<Submit> {
         let mut shares = self.topics.values().flat_map(|it| &it.shares);
-        shares.find(|it| !it.live.terms.placeholders.is_empty())?;
+        shares.find(|it| !it.live.terms.anchors.is_empty())?;
         let mut all = self.agenda.terms.submits.starting_at(Submit::default());
         let submit = all.find(|it| it.id() == id)?;
         (self.submits(submit.name, now).newest == Some(submit)).then_some(submit)
     }
 
-    /// Finishes the placeholders of a cancelled job, which would otherwise run with their old values.
-    pub(crate) fn end_placeholders(&mut self, cancelled: &Submit, now: Moment) -> Option<Change> {
+    /// Finishes the anchors of a cancelled job, which would otherwise run with their old values.
+    pub(crate) fn end_anchors(&mut self, cancelled: &Submit, now: Moment) -> Option<Change> {
         let mut plan = Plan::new(now, self.agenda.wall);
         loop {
             let waiting = Vec::from_iter(self.submits(cancelled.name, now).waiting().copied());

@@ -5,7 +5,7 @@
 //! finds in memory (`names`, `expiry`, `children`). Before a message is leased, `gate` applies its terms, which may
 //! finish it, postpone it, or put it on hold (`holds`).
 //!
-//! The oldest waiting record of a name stays unfinished as the name's *placeholder*. When its turn comes, it is
+//! The oldest waiting record of a name stays unfinished as the name's *anchor*. When its turn comes, it is
 //! finished, and the newest record is *promoted* to run in its place. So a place needs no stored state, and retention
 //! keeps it as it keeps any message.
 
@@ -65,7 +65,7 @@ pub(crate) struct PartitionTerms {
     /// The first record whose name a scan has left out.
     skipped_from: Option<u64>,
     /// The unfinished records that a newer one of their name covers. Callers see them as replaced.
-    pub(crate) placeholders: BTreeMap<u64, Name>,
+    pub(crate) anchors: BTreeMap<u64, Name>,
     /// The tracked messages that have taken the place of an older one, and go first.
     pub(crate) promoted: BTreeSet<u64>,
     pub(crate) holds: BTreeMap<u64, Hold>,
@@ -118,9 +118,7 @@ impl Queue {
         }
         let (terms, shares) = (&self.agenda.terms, self.topics.values());
         let shares = shares.flat_map(|it| &it.shares).map(|it| &it.live.terms);
-        let marks: usize = shares
-            .map(|it| it.placeholders.len() + it.joins.len())
-            .sum();
+        let marks: usize = shares.map(|it| it.anchors.len() + it.joins.len()).sum();
         let bytes =
             terms.submit_count * size_of::<Submit>() + terms.expiring_count * size_of::<Expiring>();
         // A sorted set has up to an eighth of spare capacity.

@@ -294,9 +294,9 @@ impl Queue {
         submits.filter_map(|submit| {
             let id = submit.id();
             let share = self.share(id.slot)?;
-            let is_placeholder = share.live.terms.placeholders.contains_key(&id.offset.0);
-            names.extend(is_placeholder.then_some(submit.name));
-            let stays = is_placeholder || share.progress(id.offset.0, now) != Progress::Finished;
+            let is_anchor = share.live.terms.anchors.contains_key(&id.offset.0);
+            names.extend(is_anchor.then_some(submit.name));
+            let stays = is_anchor || share.progress(id.offset.0, now) != Progress::Finished;
             count += usize::from(stays);
             stays.then_some(submit)
         });

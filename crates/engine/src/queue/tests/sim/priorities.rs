@@ -3,8 +3,8 @@
 
 use pilgrimage_core::types::Priority;
 
-use super::super::fair::limits;
 use super::*;
+use crate::queue::tests::fair::limits;
 
 const STEPS: usize = 150;
 const KEYS: u64 = 6;

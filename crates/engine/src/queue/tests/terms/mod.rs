@@ -215,7 +215,7 @@ fn cancelling_the_waiting_job_runs_no_older_value() {
 }
 
 #[test]
-fn a_deleted_placeholder_leads_to_the_job_that_runs() {
+fn a_deleted_anchor_leads_to_the_job_that_runs() {
     for mut bed in beds() {
         let [first, last] = [0; 2].map(|_| bed.submit(named(1)));
         bed.scan();
