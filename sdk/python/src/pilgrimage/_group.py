@@ -3,6 +3,7 @@
 import asyncio
 import secrets
 import threading
+import time
 import uuid
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -28,6 +29,9 @@ _REJOIN = {"unknown_member", "group_not_found"}
 _OUTDATED = {"stale_member", "not_owner", "topic_not_found", "partition_not_found", "offset_out_of_range"}
 # A transaction holds 10 MiB, so a page is cut short once its output has this size.
 _TRANSACTION_BYTES = 4 * 2**20
+# Without a `limit`, pages are large while the handler is quick. One that takes too long is cut short, and committed.
+_SMALL_PAGE, _LARGE_PAGE = 100, 1000
+_COMMIT_INTERVAL = 1.0
 
 
 class Transaction:
@@ -55,7 +59,7 @@ class AsyncGroup:
         topics: str | Sequence[str],
         start: Start,
         session_timeout: Duration,
-        limit: int,
+        limit: int | None,
         decode: bool,
         instance: str | None = None,
     ) -> None:
@@ -82,7 +86,8 @@ class Member:
 
     def __init__(self, group: AsyncGroup, runner: Runner, transactional: bool, encode: bool) -> None:
         self._group, self._transport, self._runner = group, runner.transport, runner
-        self._transactional, self._encode, self._limit = transactional, encode, group._limit
+        self._transactional, self._encode, self._limit = transactional, encode, _SMALL_PAGE if group._limit is None else group._limit
+        self._adapts = group._limit is None and not transactional
         # A node that hangs must be given up before the session ends.
         self._timeout = min(self._transport.timeout, max(group._session / 3, 1))
         self._handling, self._ended = False, threading.Event()
@@ -160,14 +165,16 @@ class Member:
     async def _handle(self, page: _wire.Polled) -> None:
         output: list[tuple[str, bytes]] = []
         handled = size = 0
-        self._handling = True
+        self._handling, began = True, time.monotonic()
         try:
             for raw in page["records"]:
                 if self._runner.stopping() or self._expelled or size >= _TRANSACTION_BYTES:
                     break
-                sent = await self._call(decode_record(raw["topic"], raw))
-                output += sent
-                size += sum(len(record) for _, record in sent)
+                if self._adapts and handled >= _SMALL_PAGE and time.monotonic() - began >= _COMMIT_INTERVAL:
+                    break
+                if sent := await self._call(decode_record(raw["topic"], raw)):
+                    output += sent
+                    size += sum(len(record) for _, record in sent)
                 handled += 1
         except asyncio.CancelledError:
             if not output:
@@ -177,6 +184,8 @@ class Member:
             await self._finish(page, handled, output)
             raise
         else:
+            if self._adapts and handled:
+                self._limit = _LARGE_PAGE if (time.monotonic() - began) / handled * _LARGE_PAGE < _COMMIT_INTERVAL else _SMALL_PAGE
             await self._finish(page, handled, output)
         finally:
             self._handling = False
