@@ -11,6 +11,8 @@ from datetime import datetime
 from decimal import Decimal
 from typing import Any, Final, NamedTuple, TypedDict
 
+import msgspec
+
 from . import _wire
 from ._time import Duration, duration_text, epoch_ms, time_text
 from ._trace import current_trace
@@ -114,9 +116,9 @@ def _exact(what: str, text: str) -> bytes:
 
 def from_json(text: bytes) -> Any:
     try:
-        return json.loads(text)
-    except ValueError:
-        # int() refuses more than 4,300 digits, and one such value must not make its whole page unreadable.
+        return msgspec.json.decode(text)
+    except (msgspec.DecodeError, ValueError):
+        # A number beyond a float's range or int()'s 4,300 digits, or half of an emoji, must not make its whole page unreadable.
         return json.loads(text, parse_int=lambda digits: int(Decimal(digits)))
 
 
@@ -142,7 +144,7 @@ class Draft:
 def _parts(value: object, options: RecordOptions, encode: bool) -> tuple[bytes, _wire.NewRecord]:
     # Joined from pieces, because each use of the JSON encoder on a dict costs as much as the rest of a `send`.
     if isinstance(value, _BINARY):
-        fields = b'"value_base64":"%b"' % b2a_base64(value, newline=False)
+        fields = b'"value_base64":%b' % msgspec.json.encode(memoryview(value))
     elif value is None or (encode and isinstance(value, str)):
         # Alone, null would be a tombstone, and a string would be text, which a schema parses if it looks like JSON.
         fields = b'"value":%b,"value_base64":"%b"' % (text := to_json(value), b64encode(text))
@@ -215,7 +217,7 @@ def _fields(topic: str, record: _wire.Record) -> tuple[str, int, int, int, str |
     binary_key, binary_value = record.get("key_base64"), record.get("value_base64")
     key = record.get("key") if binary_key is None else b64decode(binary_key)
     if "value" not in record:
-        value: Any = b64decode(binary_value or "")
+        value: Any = msgspec.convert(binary_value or "", bytes)
     elif record["value"] is None and binary_value is None:
         value = TOMBSTONE
     else:
