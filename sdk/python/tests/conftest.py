@@ -1,10 +1,11 @@
 import asyncio
-import logging
+import threading
 import uuid
 
 import httpx
 import pytest
 from pilgrimage import AsyncClient, Client
+from pilgrimage._blocking_http import _Connection
 from pilgrimage._gathering import Lane
 from pilgrimage.testing import Node
 from relay import relaying
@@ -59,10 +60,17 @@ def trusting(monkeypatch):
 
 
 @pytest.fixture
-def log_lock(caplog):
-    """The lock of a handler that gets httpx's line for each response."""
-    with caplog.at_level(logging.INFO, "httpx"):
-        yield caplog.handler.lock
+def log_lock(monkeypatch):
+    """The lock of a handler to which a tracer logs each response."""
+    lock, get_response = threading.RLock(), _Connection.getresponse
+
+    def logged(connection):
+        response = get_response(connection)
+        with lock:
+            return response
+
+    monkeypatch.setattr(_Connection, "getresponse", logged)
+    return lock
 
 
 @pytest.fixture

@@ -7,6 +7,7 @@ import subprocess
 import sys
 import threading
 import time
+from types import SimpleNamespace
 
 import pytest
 from pilgrimage import (
@@ -370,3 +371,20 @@ def test_a_member_with_an_instance_name_stays_for_its_restart_and_is_fenced_by_i
     with pytest.raises(PilgrimageError, match="member_fenced"):
         group.consume(lambda _: group.consume(lambda _: stop.set(), stop=stop))
     assert [member["instance"] for member in http.get(f"/v1/groups/{name}").json()["members"]] == ["pod-0"]
+
+
+def test_pages_grow_for_a_quick_handler_and_a_slow_page_is_committed_early(relay, client, name, monkeypatch):
+    clock, seen, stop = [0.0], [], threading.Event()
+    monkeypatch.setattr("pilgrimage._group.time", SimpleNamespace(monotonic=lambda: clock[0]))
+    fill(client, name, range(1500))
+
+    def handle(record):
+        seen.append(record.value)
+        clock[0] += record.value == 1249
+        if record.value == 1499:
+            stop.set()
+
+    with Client(relay.url) as member:
+        member.group(name, name).consume(handle, stop=stop)
+    polls = [(request.body["limit"], [position["offset"] for position in request.body["commit"]]) for request in relay.of("poll")]
+    assert (seen, polls) == (list(range(1500)), [(100, []), (1000, [100]), (1000, [1100]), (100, [1250]), (1000, [1350])])

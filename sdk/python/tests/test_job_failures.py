@@ -30,7 +30,7 @@ def sentry():
             if event := envelope.get_event():
                 events.append((event, trace.get_current_span().get_span_context()))
 
-    # The other integrations would patch threads and httpx for all later tests.
+    # The other integrations would patch threads and http.client for all later tests.
     sentry_sdk.init("http://key@127.0.0.1/1", transport=Local, default_integrations=False, integrations=[LoggingIntegration(event_level=logging.ERROR)])
     yield events
     sentry_sdk.get_client().close()

@@ -119,6 +119,8 @@ class Handler(logging.Handler):
     def emit(self, record):
         producer.send(record.getMessage())
 logging.basicConfig(level=logging.INFO, handlers=[Handler(), logging.StreamHandler()])
+# As a tracer would, this logs each request.
+sys.addaudithook(lambda event, _: event == "http.client.send" and logging.info("request"))
 logging.info("one")
 """
     assert "records were not sent" in run(program, node.url, name).stderr

@@ -1,11 +1,9 @@
 """Concurrent calls of `publish` and `submit` share requests, and each keeps its own fate."""
 
 import asyncio
-import functools
 import json
 import logging
 import math
-import pkgutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -83,22 +81,9 @@ def test_a_mock_with_a_fixed_response_serves_concurrent_calls(relay, name):
     assert together(relay.url, lambda shared: [shared.publish(name, n, key="k") for n in range(3)]) == [(0, 7, 1)] * 3
 
 
-@pytest.mark.parametrize(
-    "target",
-    ["httpx.AsyncClient.send", "httpx.AsyncHTTPTransport.handle_async_request", "httpcore.AsyncConnectionPool.handle_async_request", "time.monotonic"],
-)
-def test_a_mock_or_a_tracer_gets_one_request_for_each_call(relay, client, name, monkeypatch, target):
-    id = client.jobs(name).cancel(client.jobs(name).submit(0)).id
-    real = pkgutil.resolve_name(target)
-    monkeypatch.setattr(target, functools.wraps(real)(lambda *arguments, **options: real(*arguments, **options)))
-    together(relay.url, lambda own: [call for n in range(12) for call in (own.publish(name, n, key="k"), own.jobs(name).submit(n), own.jobs(name).get(id, wait=TIMEOUT))])
-    assert sorted((request.method, len(request.body.get("records", ()))) for request in relay.seen) == [("GET", 0)] * 12 + [("POST", 1)] * 24
-
-
-def test_the_option_share_decides(relay, name, monkeypatch):
+def test_the_option_share_decides(relay, name):
     together(relay.url, lambda own: [own.jobs(name).submit(n) for n in range(2)], share=False)
-    monkeypatch.setattr("httpx.Client.send", None)
-    together(relay.url, lambda own: [own.jobs(name).submit(n) for n in range(2)], share=True)
+    together(relay.url, lambda own: [own.jobs(name).submit(n) for n in range(2)])
     assert [request.route for request in relay.seen] == ["records", "records", "jobs"]
     with pytest.raises(TypeError, match="share must be"):
         Client(relay.url, share="no")

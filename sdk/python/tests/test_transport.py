@@ -65,7 +65,7 @@ def test_a_dead_node_is_passed_over(node, name, port, hangs):
 
 
 def test_a_request_chooses_its_node_when_its_turn_comes(node, name, monkeypatch):
-    monkeypatch.setattr("pilgrimage._http._MAX_QUEUED_REQUESTS", 1)
+    monkeypatch.setattr("pilgrimage._async_http._MAX_QUEUED_REQUESTS", 1)
     lost = []
 
     async def main(url):

@@ -6,9 +6,10 @@ from datetime import timedelta
 from typing import Self, Unpack
 
 from . import _reading, _wire
+from ._access import Access
 from ._api_keys import AsyncApiKeys
+from ._blocking_http import BlockingHttp
 from ._group import AsyncGroup
-from ._http import AsyncHttp, BlockingHttp, client_options
 from ._jobs import AsyncJobs
 from ._lifetime import CLOSE_TIMEOUT, Lifetime
 from ._message_traces import Trace, trace
@@ -112,7 +113,7 @@ class AsyncClient(AsyncRecordCalls):
     `timeout` bounds the wait for one response, and `retry_for` the time in which a request is retried on the `urls` in turn.
     `compress` says whether large writes and responses are compressed. By default they are, unless all `urls` are loopback.
     `close_timeout` bounds the wait of `close` for running handlers, and then that for writes, unless it is `None`.
-    `share` says whether concurrent calls share requests. By default they do, unless a mock or a tracer has patched httpx.
+    `share` says whether concurrent calls share requests. By default they do.
     """
 
     def __init__(
@@ -129,8 +130,11 @@ class AsyncClient(AsyncRecordCalls):
         close_timeout: Duration | None = CLOSE_TIMEOUT,
         share: bool | None = None,
     ) -> None:
+        # Importing aiohttp takes longer than importing all the rest, and a blocking program needs none of it.
+        from ._async_http import AsyncHttp
+
         cluster = cluster_of(urls, timeout, retry_for, compress, share)
-        self._http = AsyncHttp(BlockingHttp(client_options(cluster.urls, token, user, password, tls)))
+        self._http = AsyncHttp(BlockingHttp(Access(cluster.urls, token, user, password, tls)))
         super().__init__(Transport(cluster, self._http, Lifetime(close_timeout)))
         self._producers = Producers(self._transport.blocking())
         self.topics = AsyncTopics(self._transport)
@@ -186,12 +190,13 @@ class AsyncClient(AsyncRecordCalls):
         *,
         start: Start = "earliest",
         session_timeout: Duration = 45,
-        limit: int = 100,
+        limit: int | None = None,
         decode: bool = False,
         instance: str | None = None,
     ) -> AsyncGroup:
         """A consumer group. `start` applies where it has no offset, and `limit` is the most records between two commits.
 
+        By default it is 100, and up to 1,000 for `consume` while its handler finishes them within a second.
         A member that restarts under the same `instance` name gets its partitions back.
         """
         return AsyncGroup(self._transport, name, topics, start, session_timeout, limit, decode, instance)

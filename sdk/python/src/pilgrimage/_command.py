@@ -115,7 +115,7 @@ def _load(name: str, attribute: str) -> Callable[..., Any]:
 
 
 def _configure_logging() -> None:
-    """An app that has configured logging keeps that. The root logger's level stays, because httpx logs every request."""
+    """An app that has configured logging keeps that. The root logger's level stays, so that other libraries remain quiet."""
     if not log.hasHandlers():
         logging.basicConfig(stream=sys.stderr, format="%(asctime)s %(levelname)s %(name)s[%(process)d]: %(message)s")
         log.setLevel(log.level or logging.INFO)

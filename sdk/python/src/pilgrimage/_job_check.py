@@ -2,10 +2,9 @@
 
 from collections.abc import Callable
 
-import httpx
-
 from . import _wire
 from ._errors import AuthError, PilgrimageError
+from ._http import Response
 from ._transport import Transport
 
 # Empty progress for a partition that no topic has. It needs only a worker's rights, and changes nothing.
@@ -13,7 +12,7 @@ _NO_POSITION = "2147483647:0:0"
 _NO_PROGRESS = {"token": "0000000000", "values": []}
 
 
-async def check_jobs(transport: Transport, route: str, until: Callable[[], bool], observe: Callable[[httpx.Response], None]) -> None:
+async def check_jobs(transport: Transport, route: str, until: Callable[[], bool], observe: Callable[[Response], None]) -> None:
     """Raises the refusal that every result would meet. An outage is retried until `until` is true."""
     # A missing queue is created with the topic of its name.
     topic = route.rpartition("/")[2]

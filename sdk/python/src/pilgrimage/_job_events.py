@@ -1,15 +1,11 @@
 """Follows the server-sent events of a job."""
 
-import ssl
 from typing import Any, Literal, NamedTuple
 
-import httpx
-
 from ._errors import from_problem
-from ._http import Request
+from ._http import NoResponse, Request, Response, Stream
 from ._job_info import decode_job
 from ._records import from_json
-from ._streams import Stream
 from ._transport import Transport, log
 
 _HEARTBEAT_INTERVAL = 15
@@ -43,7 +39,7 @@ class EventReader:
         self._stream: Stream | None = None
         self.ended = False
 
-    async def _open(self, request: Request) -> httpx.Response:
+    async def _open(self, request: Request) -> Response:
         stream = await self._transport.open(request._replace(headers=request.headers | self._headers))
         self._stream, self._pending = stream if stream.response.is_success else None, b""
         return stream.response
@@ -60,8 +56,8 @@ class EventReader:
         while b"\n\n" not in self._pending:
             try:
                 chunk = await self._stream.read()
-            except (httpx.RequestError, ssl.SSLError) as error:
-                log.info("GET %s: %r; reconnecting", self._route, error)
+            except NoResponse as error:
+                log.info("GET %s: %s; reconnecting", self._route, error)
                 chunk = b""
             if not chunk:
                 self._stream = None

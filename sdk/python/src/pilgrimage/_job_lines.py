@@ -1,25 +1,21 @@
 """The route that submits jobs and streams their endings: its lines, and what a client learns about the path to it."""
 
-import ssl
 import time
 from typing import Any
 
-import httpx
-
 from ._errors import from_status
-from ._http import Request
+from ._http import NoResponse, Request, Response, Stream
 from ._records import from_json
-from ._streams import Stream
 from ._transport import Transport
 
 _LATE = 0.1
 
 
-def first_ids(response: httpx.Response, line: bytes) -> list[str]:
+def first_ids(response: Response, line: bytes) -> list[str]:
     try:
         ids: list[str] = from_json(line)["ids"]
     except (ValueError, KeyError, TypeError):
-        raise from_status(f"POST {response.url}", response.status_code, line.decode(errors="replace")) from None
+        raise from_status(f"POST {response.url}", response.status, line.decode(errors="replace")) from None
     return ids
 
 
@@ -32,7 +28,7 @@ class JobLines:
         self._lines: list[bytes] = []
         self._partial: list[bytes] = []
 
-    async def open(self, transport: Transport, wait: float, request: Request) -> httpx.Response:
+    async def open(self, transport: Transport, wait: float, request: Request) -> Response:
         """One attempt, up to the first line. The request asks the node to `wait`."""
         began, self._lines, self._partial = time.monotonic(), [], []
         try:
@@ -45,7 +41,7 @@ class JobLines:
         if not stream.response.is_success:
             return stream.response
         if not await self._fill(stream):
-            raise httpx.RemoteProtocolError("the response has no complete line")
+            raise NoResponse(EOFError("the response has no complete line"), was_sent=True)
         self.first, now = self._lines.pop(0), time.monotonic()
         is_alone = not self._lines and not self._partial and "content-length" not in stream.response.headers
         if now - began >= max(wait if is_alone else 0, _LATE):
@@ -72,7 +68,7 @@ class JobLines:
                 return []
             lines, self._lines = self._lines, []
             return [(from_json(line), len(line)) for line in lines]
-        except (httpx.RequestError, ssl.SSLError, ValueError):
+        except (NoResponse, ValueError):
             return []
 
     async def close(self) -> None:

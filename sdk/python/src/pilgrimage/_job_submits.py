@@ -92,7 +92,7 @@ class _Submission:
     async def send(self, records: list[bytes], key: str, **options: Any) -> list[Any]:
         """Returns ids, or without sharing the positions of a plain write."""
         options["deadline"] = self._deadline
-        may_share = self._transport.may_share()
+        may_share = self._transport.may_share
         if not may_share and self._to.priority is None:
             return await append(self._transport, self._topic_route, records, self._encode, key, extra_headers=self._as_jobs, **options)
         try:

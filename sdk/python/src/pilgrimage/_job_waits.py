@@ -5,10 +5,8 @@ import time
 from collections.abc import Awaitable, Sequence
 from functools import partial
 
-import httpx
-
 from ._errors import PilgrimageError, UnavailableError
-from ._http import Request
+from ._http import Request, Response
 from ._job_feeds import _FEED_IDS, SHORT_WAIT, Feed, Feeds, Next, Waiter, until_merge
 from ._job_info import Job, decode_job, job_route
 from ._job_lines import JobLines, first_ids
@@ -81,7 +79,7 @@ class Wait:
         while self._left():
             self._transport.check_open()
             with self._mutex:
-                feed = self._feeds.join(self._route, waiter, may_gather and self._transport.may_share(), probes, time.monotonic())
+                feed = self._feeds.join(self._route, waiter, may_gather and self._transport.may_share, probes, time.monotonic())
             probes = False
             if feed is None:
                 try:
@@ -182,7 +180,7 @@ class Wait:
             feed.ends = now + wait
             return {"wait": duration_text(wait)}
 
-        def send(request: Request) -> Awaitable[httpx.Response]:
+        def send(request: Request) -> Awaitable[Response]:
             return feed.lines.open(transport, wait, request._replace(timeout=wait + transport.timeout))
 
         try:

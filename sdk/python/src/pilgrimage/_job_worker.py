@@ -8,11 +8,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-import httpx
-
 from . import _wire
 from ._errors import AuthError, NotFoundError, PilgrimageError, name_needed_version
 from ._handlers import LAST_TIMEOUT, POLL_WAIT, Runner
+from ._http import Response
 from ._job_check import check_jobs
 from ._job_children import read_page
 from ._job_deadlines import BUSY_TIMES, is_too_near, moved_timeout, node_timeout
@@ -118,7 +117,7 @@ class JobWorker(Worker):
         finish(check_jobs(self._transport, self._route, self._runner.stopping, self._note_level))
         super()._acquire_all()
 
-    def _note_level(self, response: httpx.Response) -> None:
+    def _note_level(self, response: Response) -> None:
         if (level := response.headers.get("pilgrimage-cluster-level", "")).isdecimal():
             self._level = max(self._level, int(level))
 

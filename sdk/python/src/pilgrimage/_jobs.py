@@ -7,6 +7,7 @@ from typing import Any, Literal, Unpack, overload
 from urllib.parse import urlencode
 
 from . import _wire
+from ._access import base_url as checked_url
 from ._errors import ConflictError, note_stored
 from ._handlers import Stop
 from ._job_children import ChildOutcome, ChildPages, read_page
@@ -24,7 +25,6 @@ from ._running_job import RunningJob
 from ._time import Duration, positive_seconds, seconds
 from ._tokens import Key, create_token
 from ._transport import Transport, path
-from ._transport import base_url as checked_url
 from ._work import Assignment, work_async
 
 _PAGE_MAX = 1000

@@ -88,9 +88,9 @@ async def lookup(transport: Transport, topic: str, key: str | bytes, partition: 
     elif media_type.startswith("text/"):
         value = _text_or_bytes(response.content)
     headers = [
-        (name.decode().removeprefix("pilgrimage-header-"), _text_or_bytes(unquote_to_bytes(text) if name.startswith(b"ce-") else text))
-        for name, text in response.headers.raw
-        if name.startswith((b"pilgrimage-header-", b"ce-"))
+        (name.removeprefix("pilgrimage-header-"), _text_or_bytes(unquote_to_bytes(text.encode("latin-1")) if name.startswith("ce-") else text.encode("latin-1")))
+        for name, text in response.header_pairs
+        if name.startswith(("pilgrimage-header-", "ce-"))
     ]
     stored_key = _text_or_bytes(unquote_to_bytes(response.headers["pilgrimage-key"])) if "pilgrimage-key" in response.headers else key
     found, offset, timestamp = (int(response.headers[f"pilgrimage-{name}"]) for name in ("partition", "offset", "timestamp"))

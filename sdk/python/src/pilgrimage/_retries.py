@@ -32,7 +32,7 @@ class Cluster:
     retry_for: float
     current: int = 0
     compress: bool = False
-    share: bool | None = None
+    share: bool = True
     findings: Findings = field(default_factory=Findings)
 
 

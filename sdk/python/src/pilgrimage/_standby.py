@@ -10,7 +10,6 @@ import ssl
 import sys
 import threading
 import time
-from base64 import b64encode
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -67,12 +66,9 @@ class Standby:
 
     def target(self) -> dict[str, Any]:
         """Where and how renewals are sent."""
-        options, urls = self._transport.options(), [url + self._route for url in self._transport.urls]
-        headers = {**options["headers"], "content-type": "application/json"}
-        if options["auth"] is not None:
-            headers["authorization"] = f"Basic {b64encode(':'.join(options['auth']).encode()).decode()}"
+        access, urls = self._transport.access, [url + self._route for url in self._transport.urls]
         is_secure = any(url.startswith("https:") for url in urls)
-        return {"urls": urls, "headers": headers, "trust": _trust(options["verify"]) if is_secure else None}
+        return {"urls": urls, "headers": {**access.headers, "content-type": "application/json"}, "trust": _trust(access.tls.get()) if is_secure else None}
 
 
 class NoStandby(Standby):

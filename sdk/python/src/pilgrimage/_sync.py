@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any, Literal, Self, overload
 
 from . import _reading
+from ._access import Access
 from ._api_keys import AsyncApiKeys
 from ._blocking import (
     ApiKeys,
@@ -19,10 +20,10 @@ from ._blocking import (
     Subscriptions,
     Topics,
 )
+from ._blocking_http import BlockingHttp
 from ._client import AsyncRecordCalls, AsyncTopics
 from ._group import AsyncGroup, Member, Transaction
 from ._handlers import Stop, ThreadRunner
-from ._http import BlockingHttp, client_options
 from ._job_children import ChildOutcome, ChildPages, read_page
 from ._job_events import EventReader, JobEvent, JobStateEvent
 from ._job_handler import Around
@@ -137,7 +138,7 @@ class Client(RecordCalls):
     `timeout` bounds the wait for one response, and `retry_for` the time in which a request is retried on the `urls` in turn.
     `compress` says whether large writes and responses are compressed. By default they are, unless all `urls` are loopback.
     `close_timeout` bounds the wait of `close` for running handlers, and then that for writes, unless it is `None`.
-    `share` says whether concurrent calls share requests. By default they do, unless a mock or a tracer has patched httpx.
+    `share` says whether concurrent calls share requests. By default they do.
     """
 
     def __init__(
@@ -155,7 +156,7 @@ class Client(RecordCalls):
         share: bool | None = None,
     ) -> None:
         cluster = cluster_of(urls, timeout, retry_for, compress, share)
-        self._http = BlockingHttp(client_options(cluster.urls, token, user, password, tls))
+        self._http = BlockingHttp(Access(cluster.urls, token, user, password, tls))
         self._transport = Transport(cluster, self._http, Lifetime(close_timeout))
         super().__init__(AsyncRecordCalls(self._transport))
         self._producers = Producers(self._transport)
@@ -211,12 +212,13 @@ class Client(RecordCalls):
         *,
         start: Start = "earliest",
         session_timeout: Duration = 45,
-        limit: int = 100,
+        limit: int | None = None,
         decode: bool = False,
         instance: str | None = None,
     ) -> Group:
         """A consumer group. `start` applies where it has no offset, and `limit` is the most records between two commits.
 
+        By default it is 100, and up to 1,000 for `consume` while its handler finishes them within a second.
         A member that restarts under the same `instance` name gets its partitions back.
         """
         return Group(AsyncGroup(self._transport, name, topics, start, session_timeout, limit, decode, instance))

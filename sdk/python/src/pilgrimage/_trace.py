@@ -1,10 +1,11 @@
-"""W3C Trace Context, if OpenTelemetry is installed."""
+"""W3C Trace Context, from OpenTelemetry if it is installed, or else from Sentry if the program uses it."""
 
+import sys
 from collections.abc import Iterable
 from importlib import import_module
 from typing import Any
 
-_HEADERS = ("traceparent", "tracestate")
+TRACE_HEADERS = ("traceparent", "tracestate")
 
 try:
     _propagate: Any = import_module("opentelemetry.propagate")
@@ -15,18 +16,26 @@ except ImportError:
 
 def current_trace() -> dict[str, str]:
     """The headers of the current span. Baggage is left out, because it would be stored with every record."""
-    if _propagate is None:
-        return {}
     carrier: dict[str, str] = {}
-    _propagate.inject(carrier)
-    return {name: carrier[name] for name in _HEADERS if name in carrier} if carrier else carrier
+    if _propagate is not None:
+        _propagate.inject(carrier)
+    if "traceparent" in carrier:
+        return {name: carrier[name] for name in TRACE_HEADERS if name in carrier}
+    return _sentry_trace()
+
+
+def _sentry_trace() -> dict[str, str]:
+    if (sentry := sys.modules.get("sentry_sdk")) is None or sentry.get_current_span() is None or not (own := sentry.get_traceparent()):
+        return {}
+    trace, span, *sampled = own.split("-")
+    return {"traceparent": f"00-{trace}-{span}-{'01' if sampled == ['1'] else '00'}"}
 
 
 class RecordTrace:
     """Makes the span that wrote a record the parent of new spans. A frozen exception could not pass `@contextmanager`."""
 
     def __init__(self, headers: Iterable[tuple[str, str | bytes]]) -> None:
-        self._carrier = {name.lower(): value for name, value in headers if name.lower() in _HEADERS and isinstance(value, str)} if _propagate else {}
+        self._carrier = {name.lower(): value for name, value in headers if name.lower() in TRACE_HEADERS and isinstance(value, str)} if _propagate else {}
 
     def __enter__(self) -> None:
         self._token = _context.attach(_propagate.extract(self._carrier, _context.get_current())) if self._carrier else None

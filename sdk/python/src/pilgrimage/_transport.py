@@ -11,9 +11,8 @@ from contextlib import contextmanager, nullcontext
 from typing import Any
 from urllib.parse import quote, urlencode
 
-import httpx
-
-from ._compression import compressed, is_loopback
+from ._access import base_url, is_local
+from ._compression import compressed
 from ._errors import (
     NotFoundError,
     PilgrimageError,
@@ -22,12 +21,10 @@ from ._errors import (
     from_status,
 )
 from ._forks import halt_if_inherited
-from ._http import Http, Request
-from ._interception import is_intercepted
+from ._http import Http, NoResponse, Request, Response, Stream
 from ._lifetime import Lifetime
 from ._records import from_json, to_json
 from ._retries import Attempts, Cluster
-from ._streams import Stream
 from ._time import Duration, seconds
 
 log = logging.getLogger("pilgrimage")
@@ -51,46 +48,27 @@ def _target(route: str, query: Query | None) -> str:
     return f"{route}?{urlencode(pairs, quote_via=quote)}" if pairs else route
 
 
-def base_url(text: str) -> str:
-    try:
-        url = httpx.URL(text)
-    except httpx.InvalidURL as error:
-        raise ValueError(f"invalid URL of a node: {error}") from None
-    if url.userinfo:
-        raise ValueError("pass credentials as user= and password=, not in the URL")
-    if url.scheme not in ("http", "https") or not url.host or url.query or url.fragment:
-        raise ValueError(f"{text!r} is not the URL of a node, such as 'http://localhost:8080'")
-    return str(url).rstrip("/")
-
-
-def _from_exception(what: str, error: Exception) -> PilgrimageError:
-    cause: BaseException | None = error
+def _from_failure(what: str, failure: NoResponse) -> PilgrimageError:
+    cause = failure.__cause__
     while cause is not None:
         if isinstance(cause, ssl.SSLCertVerificationError):
             return PilgrimageError(f"{what}: {cause}", "tls_failed", outcome="refused")
-        cause = cause.__cause__ or cause.__context__
-    unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout)
-    timed_out = isinstance(error, httpx.TimeoutException)
-    return UnavailableError(
-        f"{what}: {'no response in time' if timed_out else str(error) or 'the connection broke'}",
-        "timeout" if timed_out else "connection_failed",
-        outcome="refused" if unsent else "unknown",
-        retryable=True,
-    )
+        cause = cause.__cause__
+    return UnavailableError(f"{what}: {failure}", "timeout" if failure.timed_out else "connection_failed", outcome="unknown" if failure.was_sent else "refused", retryable=True)
 
 
-def _from_response(what: str, response: httpx.Response) -> PilgrimageError:
+def _from_response(what: str, response: Response) -> PilgrimageError:
     try:
-        return from_problem(what, response.json())
+        return from_problem(what, from_json(response.content))
     except (ValueError, KeyError, TypeError):
-        return from_status(what, response.status_code, response.text)
+        return from_status(what, response.status, response.text)
 
 
-def parse(response: httpx.Response) -> Any:
+def parse(response: Response) -> Any:
     try:
-        return None if response.status_code == 204 else from_json(response.content)
+        return None if response.status == 204 else from_json(response.content)
     except ValueError:
-        raise from_status(f"{response.request.method} {response.url}", response.status_code, response.text) from None
+        raise from_status(f"{response.method} {response.url}", response.status, response.text) from None
 
 
 def cluster_of(urls: str | Sequence[str], timeout: Duration, retry_for: Duration, compress: bool | None, share: bool | None = None) -> Cluster:
@@ -103,8 +81,8 @@ def cluster_of(urls: str | Sequence[str], timeout: Duration, retry_for: Duration
         raise TypeError(f"compress must be True, False or None, not {compress!r}")
     if not isinstance(share, bool | None):
         raise TypeError(f"share must be True, False or None, not {share!r}")
-    cluster.share = share
-    cluster.compress = not all(is_loopback(httpx.URL(url).host) for url in cluster.urls) if compress is None else compress
+    cluster.share = share is not False
+    cluster.compress = not all(map(is_local, cluster.urls)) if compress is None else compress
     return cluster
 
 
@@ -113,7 +91,7 @@ class Transport:
 
     def __init__(self, cluster: Cluster, http: Http, lifetime: Lifetime | None = None) -> None:
         self._cluster, self._http, self.findings = cluster, http, cluster.findings
-        self.sleep, self.enter = http.sleep, http.enter
+        self.sleep, self.enter, self.access, self.may_share = http.sleep, http.enter, http.access, cluster.share
         self.urls, self.timeout, self.retry_for = cluster.urls, cluster.timeout, cluster.retry_for
         self.lifetime = lifetime or Lifetime()
 
@@ -137,10 +115,6 @@ class Transport:
             self.check_open()
             yield
 
-    def may_share(self) -> bool:
-        """Ask for each call, because a test can install a mock at any time."""
-        return not is_intercepted() if self._cluster.share is None else self._cluster.share
-
     def lasting(self) -> "Transport":
         """A transport that stays open when the client closes, so that work in progress can be finished."""
         self.check_open()
@@ -149,10 +123,6 @@ class Transport:
     def blocking(self) -> "Transport":
         """The same transport for the package's own threads, which use no event loop."""
         return Transport(self._cluster, self._http.blocking(), self.lifetime)
-
-    def options(self) -> dict[str, Any]:
-        """The credentials and TLS settings, as httpx takes them."""
-        return self._http.blocking().options.get()
 
     async def open(self, request: Request) -> Stream:
         """One attempt whose response is read while it arrives. Compression would hold back its parts."""
@@ -199,9 +169,9 @@ class Transport:
         admitted: bool = False,
         uncertain: bool = False,
         shared: bool = False,
-        send: Callable[[Request], Awaitable[httpx.Response]] | None = None,
-        observe: Callable[[httpx.Response], None] | None = None,
-    ) -> httpx.Response:
+        send: Callable[[Request], Awaitable[Response]] | None = None,
+        observe: Callable[[Response], None] | None = None,
+    ) -> Response:
         """Sends a request until it succeeds. With `until`, retries end when that is true instead of after `retry_for`.
 
         A `deadline`, by the monotonic clock, replaces `retry_for`, and also ends an attempt that is under way.
@@ -213,7 +183,6 @@ class Transport:
         """
         content = body if body is None or isinstance(body, bytes) else to_json(body)
         headers = {} if content is None else {"content-type": "application/json"}
-        # Left alone, httpx would ask for compression on loopback too.
         headers["accept-encoding"] = "gzip" if self._cluster.compress else "identity"
         if has_records and self._cluster.compress and content and (smaller := compressed(content)):
             content, headers["content-encoding"] = smaller, "gzip"
@@ -236,9 +205,9 @@ class Transport:
                 # Long polls, heartbeats and acknowledgements have timeouts of their own, and wait for no turn.
                 async with self._http.turn(attempts.limit(deadline, began)) if timeout is None else nullcontext():
                     url, target = attempts.begin(), _target(route, query() if callable(query) else query)
-                    response = await (send or self._http.send)(Request(method, url + target, content, headers, attempts.limit(deadline, time.monotonic())))
-            except (httpx.RequestError, ssl.SSLError) as cause:
-                error = _from_exception(f"{method} {url}{route}", cause)
+                    response = await (send or self._http.send)(Request(method, url, target, content, headers, attempts.limit(deadline, time.monotonic()), shared))
+            except NoResponse as failure:
+                error = _from_failure(f"{method} {url}{route}", failure)
             else:
                 if observe is not None:
                     observe(response)

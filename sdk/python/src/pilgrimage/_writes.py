@@ -77,7 +77,7 @@ async def write(transport: Transport, scope: Scope, name: Hashable | None, send:
 
 
 async def _send(transport: Transport, scope: Scope, name: Hashable | None, send: Append, call: Write, key: str | None, spread: Spread | None) -> Any:
-    if key is not None or name is None or not transport.may_share():
+    if key is not None or name is None or not transport.may_share:
         return await _send_alone(send, call, key)
     if spread is not None and not spread.partitions:
         with scope.mutex:
