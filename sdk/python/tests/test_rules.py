@@ -3,7 +3,7 @@
 import json
 
 from pilgrimage import Client, PilgrimageError, UnavailableError
-from pilgrimage._batching import Batch, Buffer, Entry
+from pilgrimage._batching import Buffer, Entry
 from pilgrimage._errors import from_problem, from_status
 from pilgrimage._partitioner import partition_of
 from pilgrimage._retries import Attempts, Cluster
@@ -37,8 +37,8 @@ def test_the_404_of_a_proxy_does_not_say_that_something_is_gone():
     assert (type(error), error.code, error.status) == (PilgrimageError, "unexpected_response", 404)
 
 
-def buffer_of(partitions):
-    buffer = Buffer(0, 2**20, 2**25, 0)
+def buffer_of(partitions, bundles=False):
+    buffer = Buffer(0, 2**20, 2**25, 0, bundles)
     buffer.learn_partitions(partitions, 0)
     buffer.take(0)
     return buffer
@@ -46,9 +46,19 @@ def buffer_of(partitions):
 
 def take_all(buffer, now):
     batches = []
-    while isinstance(batch := buffer.take(now), Batch):
-        batches.append(batch)
+    while isinstance(taken := buffer.take(now), list):
+        batches += taken
     return batches
+
+
+def test_a_bundle_has_up_to_a_thousand_records_and_none_without_a_partition():
+    buffer = buffer_of(12, bundles=True)
+    for partition, count in enumerate([300, 300, 300, 300]):
+        for _ in range(count):
+            buffer.add(Entry(b"", partition), 0)
+    buffer.add(Entry(b"", None), 0)
+    buffer.add(Entry(b"x" * 2**20, 11), 0)
+    assert [[batch.lane for batch in buffer.take(1)] for _ in range(4)] == [[0, 1, 2], [3], [4], [11]]
 
 
 def test_slow_requests_leave_room_for_other_partitions():

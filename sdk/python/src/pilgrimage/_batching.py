@@ -4,8 +4,7 @@ Each partition has a lane, with one batch in flight under an idempotency key. Th
 and a partition that is unavailable holds up only its own lane. The node still places each record. If the producer's partition
 count is outdated or unknown, a lane therefore serves several partitions, and no record goes to a wrong one.
 
-Lanes share no request, although that would be faster. If one of its partitions failed, the node would not return the results of
-the others, and would recognise only the whole request as a retry. All its lanes would then wait for that partition.
+Small batches of several lanes leave together, in a bundle.
 """
 
 import math
@@ -29,6 +28,8 @@ _SLOW_AFTER = 0.5
 _BUSY_RECORDS = 100
 _MAX_TURN_WAIT = 0.25
 _MAX_REFRESH_BACKOFF = 60.0
+# A node names the stored records of a failed write only up to this count.
+_BUNDLE_RECORDS = 1000
 
 
 class Entry:
@@ -43,10 +44,10 @@ class Entry:
 
 
 class Batch:
-    """Records of one lane, which are sent in parts around those that are bad."""
+    """Records of one lane, which are sent in parts around those that are bad. The batches of a bundle have the same `departure`."""
 
-    def __init__(self, entries: list[Entry], lane: int, partitions: int, began: float) -> None:
-        self.entries, self.lane, self.began, self._partitions = entries, lane, began, partitions
+    def __init__(self, entries: list[Entry], lane: int, partitions: int, began: float, departure: int) -> None:
+        self.entries, self.lane, self.began, self.departure, self._partitions = entries, lane, began, departure, partitions
         self.results: dict[Entry, _wire.Position | PilgrimageError] = {}
         self.movable = all(entry._target is None for entry in entries)
         # The error that ended the batch, unless that was the fault of one record.
@@ -112,8 +113,8 @@ class _Lane:
 class Buffer:
     """The records of a producer that have no result yet. They are numbered from 0 in the order in which they came."""
 
-    def __init__(self, linger: float, batch_bytes: int, buffer_bytes: int, first_lane: int) -> None:
-        self._linger, self._batch_bytes, self._buffer_bytes = linger, batch_bytes, buffer_bytes
+    def __init__(self, linger: float, batch_bytes: int, buffer_bytes: int, first_lane: int, bundles: bool) -> None:
+        self._linger, self._batch_bytes, self._buffer_bytes, self._bundles = linger, batch_bytes, buffer_bytes, bundles
         # Only those that have records.
         self._lanes: dict[int, _Lane] = {}
         self.added = self.finished = self._size = self._urgent = 0
@@ -189,9 +190,9 @@ class Buffer:
         self._refresh_backoff = 1.0 if changed else min(2 * self._refresh_backoff, _MAX_REFRESH_BACKOFF)
         self._refreshed, self._outdated, self._refresh_at = True, False, now + self._refresh_backoff
 
-    def take(self, now: float) -> Batch | float:
-        """The next batch to send, or else the time to wait unless something changes."""
-        flying = [lane.sending.began + _SLOW_AFTER - now for lane in self._lanes.values() if lane.sending]
+    def take(self, now: float) -> list[Batch] | float:
+        """The batches of the next request, or else the time to wait unless something changes."""
+        flying = {lane.sending.departure: lane.sending.began + _SLOW_AFTER - now for lane in self._lanes.values() if lane.sending}.values()
         if self._next_partitions != self._partitions:
             if flying:
                 return math.inf
@@ -206,14 +207,31 @@ class Buffer:
         if not (due := [number for number, lane in waiting.items() if self._is_due(lane, horizon)]):
             return min((lane.due - horizon for lane in waiting.values()), default=math.inf)
         number = min(due, key=lambda number: waiting[number].oldest())
-        lane = waiting[number]
+        departure = waiting[number].oldest()
+        return [self._take_batch(number, now, departure) for number in self._bundled(number, waiting)]
+
+    def _bundled(self, first: int, waiting: dict[int, _Lane]) -> list[int]:
+        """The lanes whose records fit into one request. Those without a key need their own, whose idempotency key chooses their partition."""
+        numbers: list[int] = []
+        count = size = 0
+        for number in (first, *waiting.keys() - {first}) if self._bundles and len(waiting) > 1 else ():
+            lane = waiting[number]
+            if count + len(lane.queue) <= _BUNDLE_RECORDS and size + lane.size <= self._batch_bytes and all(entry._target is not None for entry in lane.queue):
+                numbers.append(number)
+                count, size = count + len(lane.queue), size + lane.size
+            elif number == first:
+                break
+        return numbers or [first]
+
+    def _take_batch(self, number: int, now: float, departure: int) -> Batch:
+        lane = self._lanes[number]
         entries = [lane.queue.popleft()]
         size = entries[0]._size
         while lane.queue and size + lane.queue[0]._size <= self._batch_bytes and len(entries) < _MAX_BATCH_RECORDS:
             size += lane.queue[0]._size
             entries.append(lane.queue.popleft())
         lane.size -= size
-        lane.sending = Batch(entries, number, self._partitions, now)
+        lane.sending = Batch(entries, number, self._partitions, now, departure)
         if number == self._keyless_lane:
             self._keyless_lane = None
         return lane.sending

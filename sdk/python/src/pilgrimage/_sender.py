@@ -17,10 +17,12 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
+from operator import itemgetter
 from typing import Any
 
 from . import _wire
 from ._batching import Batch, Buffer, Entry
+from ._bundles import Bundle
 from ._errors import PilgrimageError
 from ._forks import halt_if_inherited, new_thread
 from ._records import Position, decode_position, json_list
@@ -36,6 +38,9 @@ _EXIT_TIMEOUT = 10.0
 # It waits in steps, so that a freeze of any length uses up only one.
 _EXIT_STEPS = 10
 _MAX_WAIT = 3600.0
+# The node ends a bundle's first attempt early for a slow partition, which then needs a retry. That repeats the stored records too,
+# so it must come well within the ten minutes for which the node recognises them.
+_BUNDLES_RETRY_FOR = (10.0, 300.0)
 # True while a producer works. A `send` then comes from a logging handler, and would wait for the thread that it blocks.
 _INSIDE = ContextVar("inside_producer", default=False)
 
@@ -116,7 +121,8 @@ class Sender:
         # Guards the fields below. It is reentrant, because a signal handler may flush in the middle of a `send`.
         self._lock = threading.RLock()
         self._to_dispatch, self._progress = threading.Condition(self._lock), threading.Condition(self._lock)
-        self._buffer = Buffer(linger, batch_bytes, buffer_bytes, random.SystemRandom().getrandbits(30))
+        bundles = transport.may_share and _BUNDLES_RETRY_FOR[0] <= transport.retry_for <= _BUNDLES_RETRY_FOR[1] - transport.timeout
+        self._buffer = Buffer(linger, batch_bytes, buffer_bytes, random.SystemRandom().getrandbits(30), bundles)
         self._dispatcher: threading.Thread | None = None
         self._awaited: dict[asyncio.Future[None], Callable[[], bool]] = {}
         self._flushes: set[Flush] = set()
@@ -236,7 +242,7 @@ class Sender:
 
     @_inside()
     def _dispatch(self) -> None:
-        """Starts a thread for each batch that is due, until the buffer is empty."""
+        """Starts a thread for each request that is due, until the buffer is empty."""
         while True:
             halt_if_inherited()
             with self._lock:
@@ -246,19 +252,23 @@ class Sender:
                     if self._failure is None:
                         self._unsettled.discard(self)
                     return
-                batch = None if self._buffer.needs_partitions(now := time.monotonic()) else self._buffer.take(now)
-                if not (batch is None or isinstance(batch, Batch)):
-                    self._to_dispatch.wait(min(batch, _MAX_WAIT))
+                batches = None if self._buffer.needs_partitions(now := time.monotonic()) else self._buffer.take(now)
+                if not (batches is None or isinstance(batches, list)):
+                    self._to_dispatch.wait(min(batches, _MAX_WAIT))
                     continue
-            if batch is None:
+            if batches is None:
                 partitions = self._count_partitions()
                 with self._lock:
                     self._buffer.learn_partitions(partitions, time.monotonic())
                 continue
-            try:
-                new_thread(partial(self._deliver, batch), "pilgrimage-batch").start()
-            except RuntimeError:
-                self._deliver(batch)
+            self._start(batches)
+
+    def _start(self, batches: list[Batch]) -> None:
+        deliver = partial(self._deliver, batches[0]) if len(batches) == 1 else partial(self._deliver_bundle, Bundle(batches))
+        try:
+            new_thread(deliver, "pilgrimage-batch").start()
+        except RuntimeError:
+            deliver()
 
     def _count_partitions(self) -> int | None:
         limits = {"timeout": min(self._transport.timeout, _DESCRIBE_TIMEOUT), "retry_for": min(self._transport.retry_for, _DESCRIBE_RETRY_FOR)}
@@ -287,14 +297,39 @@ class Sender:
             if not isinstance(cause, Exception):
                 raise
         finally:
-            halt_if_inherited()
-            self._finish(batch)
+            self._finish([batch])
 
-    def _finish(self, batch: Batch) -> None:
+    @_inside()
+    def _deliver_bundle(self, bundle: Bundle) -> None:
+        def gives_up(error: PilgrimageError) -> bool:
+            bundle.attempt_failed(error)
+            self._finish(bundle.take_finished())
+            return not (bundle.uncertain and bundle.batches)
+
+        key = uuid.uuid4().hex
+        try:
+            while bundle.batches:
+                try:
+                    bundle.stored(finish(append(self._transport, self._route, bundle.records, self._encode, key, shared=True, uncertain=bundle.uncertain, gives_up=gives_up)))
+                except PilgrimageError as error:
+                    if not bundle.uncertain and error.outcome == "refused":
+                        break
+                    bundle.failed(error.with_traceback(None))
+                self._finish(bundle.take_finished())
+        except BaseException as cause:
+            bundle.abandon(PilgrimageError(f"the producer failed with {cause!r}"))
+            self._finish(bundle.take_finished())
+            if not isinstance(cause, Exception):
+                raise
+        for batch in bundle.batches:
+            self._start([batch])
+
+    def _finish(self, batches: list[Batch]) -> None:
+        halt_if_inherited()
         woken: dict[asyncio.AbstractEventLoop, list[asyncio.Future[None]]] = {}
         with self._lock:
-            if failures := self._buffer.finish(batch):
-                number, error = failures[0]
+            if failures := [failure for batch in batches for failure in self._buffer.finish(batch)]:
+                number, error = min(failures, key=itemgetter(0))
                 self._reports += 1
                 self._failure = self._failure or error
                 for flush in self._flushes:
