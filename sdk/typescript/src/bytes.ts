@@ -34,18 +34,35 @@ export function concat(parts: Uint8Array[]): Uint8Array<ArrayBuffer> {
   return whole;
 }
 
+interface Buffers {
+  from(buffer: ArrayBufferLike, offset?: number, length?: number): { toString(encoding: "base64"): string; write(text: string, encoding: "base64"): number };
+  byteLength(text: string, encoding: "base64" | "utf8"): number;
+}
+
+/** Where a host has it, it converts ten times as fast as the functions of the web. */
+const { Buffer } = globalThis as { Buffer?: Buffers };
+
 export function byteLength(text: string): number {
-  return /[\u0080-\uffff]/.test(text) ? toBytes(text).length : text.length;
+  return Buffer ? Buffer.byteLength(text, "utf8") : /[\u0080-\uffff]/.test(text) ? toBytes(text).length : text.length;
 }
 
 export function toBase64(bytes: Uint8Array): string {
+  if (Buffer) return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("base64");
   let binary = "";
   // In pieces, because the number of arguments is limited.
   for (let at = 0; at < bytes.length; at += 8192) binary += Reflect.apply(String.fromCharCode, null, bytes.subarray(at, at + 8192));
   return btoa(binary);
 }
 
+/** For text from a node, because `Buffer` skips what is not base64. */
 export function fromBase64(text: string): Uint8Array<ArrayBuffer> {
+  if (!Buffer) return fromCheckedBase64(text);
+  const bytes = new Uint8Array(Buffer.byteLength(text, "base64"));
+  Buffer.from(bytes.buffer).write(text, "base64");
+  return bytes;
+}
+
+export function fromCheckedBase64(text: string): Uint8Array<ArrayBuffer> {
   const binary = atob(text);
   const bytes = new Uint8Array(binary.length);
   for (let at = 0; at < binary.length; at++) bytes[at] = binary.charCodeAt(at);

@@ -6,10 +6,27 @@ import { isDate } from "./time.js";
 export const DEPTH_MAX = 128;
 
 /** As `JSON.stringify`, but writes bigints, and refuses what that would silently change into `null` or `{}`. */
-export const stringify = (value: unknown): string => write(value, false, 0);
+export const stringify = (value: unknown): string => (isPlain(value, 0) ? JSON.stringify(value) : write(value, false, 0));
 
 /** As `stringify`, but `undefined` and invalid Dates become `null`. Handlers return them without meaning to, as from `Promise.all`. */
-export const stringifyOutput = (value: unknown): string => write(value, true, 0);
+export const stringifyOutput = (value: unknown): string => (isPlain(value, 0) ? JSON.stringify(value) : write(value, true, 0));
+
+/** Whether `JSON.stringify` writes the value as `write` does, which takes several times as long. */
+function isPlain(value: unknown, depth: number): boolean {
+  if (typeof value !== "object") return typeof value === "number" ? Math.abs(value) <= Number.MAX_SAFE_INTEGER : typeof value === "string" || typeof value === "boolean";
+  if (value === null) return true;
+  if (depth >= DEPTH_MAX || (value as { toJSON?: unknown }).toJSON !== undefined) return false;
+  if (Array.isArray(value)) {
+    for (let at = 0; at < value.length; at++) if (!isPlain(value[at], depth + 1)) return false;
+    return true;
+  }
+  if (Object.getPrototypeOf(value) !== Object.prototype) return false;
+  for (const name in value) {
+    const field = (value as Record<string, unknown>)[name];
+    if (field !== undefined && !isPlain(field, depth + 1)) return false;
+  }
+  return true;
+}
 
 function write(value: unknown, isOutput: boolean, depth: number): string {
   if (typeof value === "object" && typeof (value as Date | null)?.toJSON === "function" && !ArrayBuffer.isView(value)) {
@@ -42,8 +59,8 @@ function write(value: unknown, isOutput: boolean, depth: number): string {
 
 /** As `JSON.parse`, but an integer that a number cannot hold exactly becomes a bigint. */
 export function parse(text: string): unknown {
-  // Only from the start of a number, because trying every digit of every timestamp is slow.
-  if (!/(?:^|\D)\d{16}/.test(text)) return JSON.parse(text);
+  // Only a whole integer counts, and not the digits of a fraction or of an id in quotes.
+  if (!/(?:^|[:,[\s])-?\d{16,}(?![\d.eE])/.test(text)) return JSON.parse(text);
   // Such integers are quoted behind a random marker, which no string in the text can have anticipated.
   const marker = randomId();
   const tokens = /\\.|"|-?\d[\d.eE+-]*/g;

@@ -19,6 +19,17 @@ describe("records, topics and errors", () => {
     await assert.rejects(client.lookup("absent", "key"), NotFoundError);
   });
 
+  test("long numbers are told apart wherever they stand, and bytes are taken from their view", async () => {
+    const big = 2n ** 60n + 1n;
+    const all = [[big], [0.1 + 0.2, -big], { id: "1234567890123456789" }, { a: big }, new Uint8Array([9, 0, 255, 9]).subarray(1, 3)];
+    for (const [index, value] of all.entries()) {
+      await client.publish(`long-${index}`, value);
+      assert.deepEqual(await values(client, `long-${index}`), [value]);
+    }
+    await fetch(`${node.url}/v1/topics/spaced/publish`, { method: "POST", headers: { "content-type": "application/json" }, body: `[\n  ${big} ]` });
+    assert.deepEqual(await values(client, "spaced"), [[big]]);
+  });
+
   test("keys, headers and timestamps survive", async () => {
     const bytes = new Uint8Array([255, 0]);
     const rawHeaders = [["a", "1"], ["b", bytes], ["a", "ü"]];
