@@ -6,12 +6,12 @@ import { AuthError, PilgrimageError, UnavailableError } from "./errors.js";
 import { IN_BROWSER, IN_WORKERD } from "./host.js";
 import { type Position, type RecordOptions, serialise } from "./records.js";
 import type { Spread } from "./spread.js";
-import { after, soon } from "./time.js";
+import { after, afterCallers, soon } from "./time.js";
 import { currentScope, currentTrace } from "./trace.js";
 import type { Call, Transport } from "./transport.js";
 
 /** A node lists the stored records of a failed write only up to this count. */
-const BATCH_RECORDS = 1000;
+export const BATCH_RECORDS = 1000;
 /** In UTF-16 units, of which each is at most three bytes. Many proxies refuse more than 1 MiB. */
 const BATCH_LENGTH = 256 << 10;
 const RECORD_LENGTH = 32 << 10;
@@ -24,9 +24,9 @@ const STALL_TIMEOUT = 1000;
 /** For how long after a failure only records with the same destination share a request. */
 const ISOLATION_PERIOD = 5000;
 /** Makes the node respond soon after one partition has stored its records, so that one without a leader does not hold up the others. */
-const PARTIAL_WAIT = "pilgrimage-partial-wait";
+export const PARTIAL_WAIT = "pilgrimage-partial-wait";
 /** With less `retryFor`, that early response could fail calls whose partition is only slow. */
-const PARTIAL_RETRY_FOR = 10_000;
+export const PARTIAL_RETRY_FOR = 10_000;
 /** HTTP drops the spaces around a header's value, so two keys could become one. */
 const IDEMPOTENCY_KEY = /^(?! )[ -~]{0,254}[!-~]$/;
 
@@ -165,7 +165,7 @@ export class Lane<T> {
     if (spread && !spread.isKnown) return spread.learn(() => this.#sendAlone(write), () => this.add(write));
     return new Promise((resolve, reject) => {
       const count = this.#gathered.push({ write, partition: spread?.choose(), resolve, reject });
-      if (count >= BATCH_RECORDS || this.#awaited.size < (this.#isSlow ? SLOW_REQUESTS_MAX : 1)) return this.#schedule();
+      if (count >= BATCH_RECORDS || this.#awaited.size < (this.#isSlow ? SLOW_REQUESTS_MAX : 1)) return this.#schedule(soon);
       this.#cancelTimer ??= after(GATHER_TIMEOUT, () => {
         this.#awaited.clear();
         this.#flush();
@@ -182,10 +182,10 @@ export class Lane<T> {
     return performance.now() + (this.destination.deadline ?? Infinity);
   }
 
-  #schedule(): void {
+  #schedule(when: (action: () => void) => void): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
-    soon(() => this.#flush());
+    when(() => this.#flush());
   }
 
   #flush(): void {
@@ -242,6 +242,7 @@ export class Lane<T> {
   }
 
   #stopAwaiting(request: object): void {
-    if (this.#awaited.delete(request) && this.#gathered.length > 0) this.#schedule();
+    // The next calls of those who have just had their response join the gathered ones. Otherwise the two groups would take turns for ever.
+    if (this.#awaited.delete(request) && this.#gathered.length > 0) this.#schedule(afterCallers);
   }
 }

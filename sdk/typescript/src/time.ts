@@ -49,10 +49,16 @@ export function settlesWithin(promise: Promise<unknown>, timeout: number): Promi
 }
 
 const RESOLVED = Promise.resolve();
+const SETTLING_STEPS = 32;
 
 /** Calls `action` after the code that is ready to run. Fake timers would hold up `queueMicrotask`. */
 export function soon(action: () => void): void {
   void RESOLVED.then(action);
+}
+
+/** Calls `action` once the callers whose promises were just settled have gone on, unless they are over `SETTLING_STEPS` awaits away. */
+export function afterCallers(action: () => void, steps = SETTLING_STEPS): void {
+  soon(steps > 0 ? () => afterCallers(action, steps - 1) : action);
 }
 
 /** Calls `action` repeatedly, until the returned function is called. */

@@ -29,6 +29,23 @@ describe("shared writes", () => {
     assert.deepEqual(sorted(sizes(seen)), [2, 8]);
   });
 
+  test("callers in loops come to share one request, although the first went alone", async (t) => {
+    const { url, seen } = await proxy(t, node);
+    await client.topics.create("loops");
+    const own = new Client(url, { share: true });
+    // No request seems slow, and the gathering does not end after its 25 ms.
+    stopClock(t);
+    const realTimeout = setTimeout;
+    t.mock.method(globalThis, "setTimeout", (action, delay, ...rest) => realTimeout(action, delay === 25 ? 60_000 : delay, ...rest));
+    const loop = async (count) => {
+      for (const value of range(count)) await own.publish("loops", value, { key: "k" });
+    };
+    const first = loop(4);
+    await new Promise(setImmediate);
+    await Promise.all([first, ...range(7).map(() => loop(3))]);
+    assert.deepEqual(sizes(seen), [1, 8, 8, 8]);
+  });
+
   test("close waits for the writes under way, also through a retry, but not for a wait", async (t) => {
     const id = await client.jobs("closing").submit("held");
     const [held, unrefused] = [await client.queue("closing").acquire({ wait: "30s" }), new Set(["jobs", "records", "acknowledge"])];
