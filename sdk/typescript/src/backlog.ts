@@ -85,7 +85,7 @@ export class Backlog {
   /** The partition count by which records get their lanes. The node still places them, so a stale count misplaces none. */
   partitions = 1;
 
-  constructor(private readonly batchBytes: number) {}
+  constructor(readonly batchBytes: number) {}
 
   /** The sequence number of the oldest unfinished record. */
   get oldest(): number {

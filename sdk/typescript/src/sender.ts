@@ -1,10 +1,12 @@
 // Sends a producer's batches. There is no loop that could end with a request in workerd: any caller can `dispatch`.
 
 import { ANY_PARTITION, type Backlog, Batch, type Lane } from "./backlog.js";
+import { Bundle, canBundle } from "./bundle.js";
 import { randomId } from "./bytes.js";
 import { hasCode, PilgrimageError } from "./errors.js";
 import type { Failures } from "./failures.js";
 import { Flight } from "./flight.js";
+import { PARTIAL_WAIT } from "./lane.js";
 import type { Position } from "./records.js";
 import type { Call, Transport } from "./transport.js";
 import type * as wire from "./wire.js";
@@ -43,27 +45,33 @@ export class Sender {
 
   /** Starts the requests that are due and have records up to the sequence number `last`. */
   dispatch(last = Infinity): void {
-    let active = 0;
+    const running = new Set<Flight>();
     for (const [batch, flight] of this.#flights) {
       if (flight.isAbandoned()) {
         flight.replaced = batch.uncertain = true;
         this.#flights.delete(batch);
-      } else if (!flight.stalled) active++;
+      } else if (!flight.stalled) running.add(flight);
     }
+    let active = running.size;
     const outdated = this.#partitions !== undefined && this.#partitions !== this.backlog.partitions;
     // The lanes can change only between requests, so the active ones finish first.
     if (outdated && !this.backlog.repartition(this.#partitions!) && active > 0) return;
+    const bundle = new Bundle(this.backlog.batchBytes);
+    let bundles: boolean | undefined;
     for (const lane of this.backlog.lanes.values()) {
-      if (active >= ACTIVE_MAX || this.#flights.size >= FLIGHTS_MAX) return;
+      if (active >= ACTIVE_MAX || this.#flights.size + bundle.batches.length >= FLIGHTS_MAX) break;
       const batch = this.#nextOf(lane);
       if (!batch || batch.first > last) continue;
       if (batch.routed && !batch.key) {
         this.#lookUp();
         if (this.#lookup && this.#partitions === undefined) continue;
       }
+      if (lane.partition !== ANY_PARTITION && !batch.key && (bundles ??= canBundle(this.transport)) && bundle.add(batch)) continue;
       void this.#send(batch);
       active++;
     }
+    if (bundle.batches.length > 1) void this.#sendBundle(bundle);
+    else if (bundle.batches[0]) void this.#send(bundle.batches[0]);
   }
 
   #nextOf(lane: Lane): Batch | undefined {
@@ -143,6 +151,51 @@ export class Sender {
     }
     this.#flights.delete(batch);
     if (this.#partitions === undefined) this.#lookedUp = -Infinity;
+    this.onProgress();
+  }
+
+  /** If its first attempt is refused, its batches go separately. Otherwise each lane goes on once the node has named its records as stored. */
+  async #sendBundle(bundle: Bundle): Promise<void> {
+    const [flight, key] = [new Flight(), randomId()];
+    for (const batch of bundle.batches) {
+      batch.key = key;
+      this.#flights.set(batch, flight);
+    }
+    const finish = () => {
+      for (const batch of bundle.takeFinished()) {
+        if (batch.entries.some((entry) => entry.position)) batch.lane.stored++;
+        this.backlog.replace(batch);
+        this.#flights.delete(batch);
+      }
+    };
+    while (bundle.batches.length > 0) {
+      const call = appendCall(bundle.texts, key, this.encode);
+      if (!bundle.uncertain) call.headers[PARTIAL_WAIT] = "1s";
+      const onFailure = (error: PilgrimageError) => {
+        delete call.headers[PARTIAL_WAIT];
+        bundle.attemptFailed(error);
+        finish();
+        this.onProgress();
+        return !bundle.uncertain || bundle.batches.length === 0;
+      };
+      try {
+        const request = (signal: AbortSignal) => this.transport.json<wire.Produced>("POST", `${this.path}/records`, { ...call, signal, onFailure, isBounded: true });
+        bundle.stored((await flight.run(request, this.onProgress)).records);
+      } catch (error) {
+        if (error instanceof PilgrimageError) {
+          if (!bundle.uncertain && error.outcome === "refused") break;
+          error.outcome = "unknown";
+        }
+        const bad = bundle.takeBadRecord(error);
+        this.failures.add(bad ? [bad] : bundle.unsettled(), error);
+        if (!bad) for (const { lane } of bundle.batches) this.failures.add(this.backlog.takeUnsent(lane), notSent(error));
+      }
+      finish();
+    }
+    for (const batch of bundle.batches) {
+      this.#address(batch, undefined);
+      this.#flights.delete(batch);
+    }
     this.onProgress();
   }
 

@@ -204,6 +204,11 @@ export class Transport {
     return this.#options.share ?? this.#http.isPlain();
   }
 
+  /** How long after its first attempt a request may still be under way. */
+  get longestCall(): number {
+    return this.retryFor + this.#timeout;
+  }
+
   /** Calls the option `token` if it is a function. */
   callerToken(): Promise<string> | undefined {
     const { token } = this.#options;

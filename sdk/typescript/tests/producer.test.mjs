@@ -73,7 +73,7 @@ describe("the batching producer", () => {
     assert.deepEqual(await values(client, "given-up"), [3]);
   });
 
-  test("a request has the records of one partition, also after the topic has grown", async (t) => {
+  test("without sharing, a request has the records of one partition, also after the topic has grown", async (t) => {
     await client.topics.create("lanes", { partitions: 7 });
     const spans = [];
     const fetch = intercepting(async ({ body }, forward) => {
