@@ -252,7 +252,7 @@ pub(crate) fn moved(result: &ResetResult) -> String {
     }
 }
 
-/// How long a reader that does not follow waits for more before it takes the group to be done.
+/// How long a reader that does not follow waits for records that other members may hand over.
 const IDLE: Duration = Duration::from_secs(3);
 const WAIT: Duration = Duration::from_secs(30);
 /// Short, because a shutdown waits for the acquire: cancelling it could leave messages locked.
@@ -485,8 +485,7 @@ async fn goes_on(error: &ClientError, follow: bool) -> bool {
 }
 
 /// Whether nothing came because nothing is left, and not because a partition of the member's has no leader.
-async fn all_read(client: &Client, group: &GroupName, member: Option<&str>) -> Result<(), Failure> {
-    let found = client.group(group).await?;
+fn all_read(found: &Group, member: Option<&str>) -> Result<(), Failure> {
     let mine = |at: &&GroupOffset| member.is_some() && at.member.as_deref() == member;
     let mut unread = found.offsets.iter().filter(mine);
     match unread.find(|at| at.high_watermark.is_none()) {
@@ -513,6 +512,7 @@ async fn consume(
     let topics = &consumer.request().topics;
     let several = 1 < topics.len() || topics.iter().any(|topic| topic.contains('*'));
     let reading = async {
+        let mut wait = Duration::ZERO;
         loop {
             // No more than is printed, because all of it counts as finished.
             consumer.request().limit = Some(at_once(printer, 1000));
@@ -522,7 +522,7 @@ async fn consume(
                 last = printer.page(records, several)?;
                 printer.flush().await
             };
-            let read = consumer.page(if follow { WAIT } else { IDLE }, print).await;
+            let read = consumer.page(if follow { WAIT } else { wait }, print).await;
             signal.prints.set(false);
             let read = match read {
                 Err(ConsumerError::Poll(error)) if goes_on(&error, follow).await => continue,
@@ -546,9 +546,15 @@ async fn consume(
             if last {
                 return Ok::<_, Failure>(());
             }
-            if read == 0 && consumer.skipped().is_empty() && !follow {
-                return all_read(client, group, consumer.request().member.as_deref()).await;
+            if read != 0 || !consumer.skipped().is_empty() || follow {
+                wait = Duration::ZERO;
+                continue;
             }
+            let found = client.group(group).await?;
+            if wait == IDLE || found.offsets.iter().all(|at| at.lag == Some(0)) {
+                return all_read(&found, consumer.request().member.as_deref());
+            }
+            wait = IDLE;
         }
     };
     // What was printed is committed with the farewell.

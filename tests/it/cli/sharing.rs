@@ -2,14 +2,60 @@
 
 use std::io::Read;
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use pilgrimage::api::v1::{AcquireRequest, Message};
 use pilgrimage::client::Verdict;
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Mutex;
 
 use crate::support::shell::{Shell, command};
 use crate::support::wait_until;
+
+/// Passes connections on to a node. Returns its own URL, and what the clients have sent.
+async fn recording(node: &str) -> (String, Arc<Mutex<Vec<u8>>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let address = node.trim_start_matches("http://").to_owned();
+    let sent = Arc::<Mutex<Vec<u8>>>::default();
+    let noted = sent.clone();
+    tokio::spawn(async move {
+        while let Ok((near, _)) = listener.accept().await {
+            let (mut requests, mut to_client) = near.into_split();
+            let far = TcpStream::connect(&address).await.unwrap();
+            let (mut responses, mut to_node) = far.into_split();
+            let noted = noted.clone();
+            tokio::spawn(async move { tokio::io::copy(&mut responses, &mut to_client).await });
+            tokio::spawn(async move {
+                let mut part = [0; 4096];
+                while let Ok(length @ 1..) = requests.read(&mut part).await {
+                    noted.lock().await.extend_from_slice(&part[..length]);
+                    to_node.write_all(&part[..length]).await.unwrap();
+                }
+            });
+        }
+    });
+    (url, sent)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_has_read_everything_does_not_wait_for_more() {
+    let shell = Shell::start(&[]).await;
+    shell.feed(&["produce", "jobs"], b"a\nb\n").ok();
+    let (url, sent) = recording(&shell.node.url()).await;
+    let line = format!("consume --url {url} --group g --topic jobs --format raw");
+    for records in ["a\nb", ""] {
+        let ran = tokio::task::block_in_place(|| shell.line(&line));
+        assert_eq!(ran.text(), records);
+    }
+    let sent = String::from_utf8_lossy(&sent.lock().await).into_owned();
+    let count = |text| sent.matches(text).count();
+    assert_eq!(count(r#""wait":"0ms""#), count("/poll"), "{sent}");
+    assert_ne!(count("/poll"), 0);
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_reads_on_is_set_back_and_deleted_on_the_command_line() {
