@@ -325,9 +325,10 @@ def markdown(header: list[str], rows: list[list[str]]) -> str:
     return "".join(f"| {' | '.join(map(str.ljust, cells, widths))} |\n" for cells in [header, ["-" * width for width in widths], *rows])
 
 
-def compare(title: str, sides: Sides, rounds: int) -> dict[str, Figures]:
-    """Runs the sides in alternating rounds, and prints their figures with the ratios to each later side. Returns the medians."""
+def compare(title: str, sides: Sides, rounds: int, ratios: bool = True) -> dict[str, Figures]:
+    """Runs the sides in alternating rounds, and prints their figures with the `ratios` to each later side. Returns the medians."""
     names = list(sides)
+    later = names[1:] if ratios else []
     results: dict[str, dict[str, list[float]]] = {}
     for _, name in alternating(names, rounds):
         for figure, value in sides[name]().items():
@@ -335,8 +336,8 @@ def compare(title: str, sides: Sides, rounds: int) -> dict[str, Figures]:
     rows = []
     for figure, by_side in results.items():
         for name, values in by_side.items():
-            others = (by_side.get(other, []) if names.index(name) < names.index(other) else [] for other in names[1:])
-            ratios = ([ours / theirs for ours, theirs in zip(values, other, strict=False) if theirs] for other in others)
-            rows.append([figure, name, spread(values), *map(spread, ratios)])
-    print(markdown([title, "Side", "Median (range)", *(f"Ratio to {name}" for name in names[1:])], rows), flush=True)
+            others = (by_side.get(other, []) if names.index(name) < names.index(other) else [] for other in later)
+            quotients = ([ours / theirs for ours, theirs in zip(values, other, strict=False) if theirs] for other in others)
+            rows.append([figure, name, spread(values), *map(spread, quotients)])
+    print(markdown([title, "Side", "Median (range)", *(f"Ratio to {name}" for name in later)], rows), flush=True)
     return {name: {figure: statistics.median(it[name]) for figure, it in results.items() if name in it} for name in names}
