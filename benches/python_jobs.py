@@ -3,7 +3,8 @@
 
 In `rate`, 32 callers each submit a job of 100 B and wait for its result, again and again; in `latency`, one does. A worker
 in a second process runs 32 handlers, which return the job's value at once. Our client runs with its defaults, under asyncio
-and in threads. Every turn starts a new server. CPU times are for each job, without our worker's standby process.
+and in threads. `sentry` is threads with Sentry's default integrations, which patch `http.client`.
+Every turn starts a new server. CPU times are for each job, without our worker's standby process.
 
 arq's worker and callers poll, by default twice a second, which then decides its figures. `arq-polling` does so every millisecond.
 """
@@ -73,7 +74,7 @@ def main() -> None:
     args = Parser(__doc__, seconds=5, cases=CALLERS, peers=["arq", "arq-polling"]).begin()
     python = run(REPOSITORY / ".ci/install-tools", LOAD).strip() + "/venv/bin/python"
     for case in args.cases:
-        sides = each_variant(args.builds, ["asyncio", "threads"], our_turn, python, CALLERS[case], args.seconds)
+        sides = each_variant(args.builds, ["asyncio", "sentry", "threads"], our_turn, python, CALLERS[case], args.seconds)
         sides |= {kind: partial(arq_turn, kind, python, CALLERS[case], args.seconds) for kind in args.beside}
         compare(case, sides, args.rounds)
 

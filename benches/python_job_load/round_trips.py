@@ -1,6 +1,6 @@
 """The callers or the worker of benches/python_jobs.py, with either system's own client.
 
-usage: python round_trips.py callers|worker asyncio|threads|arq|arq-polling PORT CALLERS SECONDS
+usage: python round_trips.py callers|worker asyncio|threads|sentry|arq|arq-polling PORT CALLERS SECONDS
 """
 
 import asyncio
@@ -13,6 +13,7 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Any, NoReturn
 
+import sentry_sdk
 from arq import Worker, create_pool, func
 from arq.connections import RedisSettings
 from pilgrimage import AsyncClient, Client, RunningJob
@@ -114,10 +115,17 @@ async def work_in_tasks() -> None:
         await Worker([func(theirs, name="echo")], redis_settings=RedisSettings(HOST, PORT), max_jobs=CONCURRENCY, **ARQ_OPTIONS).async_run()
 
 
+class Nowhere(sentry_sdk.Transport):
+    def capture_envelope(self, envelope: object) -> None:
+        pass
+
+
 def main() -> None:
     if ROLE == "callers":
         threading.Thread(target=report, daemon=True).start()
-    if KIND != "threads":
+    if KIND == "sentry":
+        sentry_sdk.init(f"http://key@{HOST}/1", transport=Nowhere)
+    if KIND not in ("threads", "sentry"):
         asyncio.run(call_in_tasks() if ROLE == "callers" else work_in_tasks())
     elif ROLE == "callers":
         call_in_threads()
