@@ -248,11 +248,6 @@ def test_on_commit_checks_its_arguments_and_needs_django(app, monkeypatch):
         echo.on_commit(1)
 
 
-def test_only_tasks_need_msgspec():
-    program = "import sys; sys.modules['msgspec'] = None; from pilgrimage import *; print(Tasks(Client('http://localhost')).queue)"
-    assert subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=TIMEOUT).stdout == "default\n"
-
-
 TYPED = """
 from typing import assert_type
 from uuid import UUID

@@ -7,15 +7,13 @@ from typing import Any
 from ._handlers import check_handler
 from ._job_info import Job
 from ._task_rules import Rules, TaskOptions
+from ._task_values import Values, signature_of
 
 
 class Declaration:
     """A function, its validated options, and the conversion of its values."""
 
     def __init__(self, function: Callable[..., Any], queue: str, options: TaskOptions) -> None:
-        # The rest of the package works without msgspec.
-        from ._task_values import Values, signature_of
-
         if isinstance(function, str):
             raise TypeError(f"give a task's name as a keyword: @app.task(name={function!r})")
         check_handler(function)

@@ -1,4 +1,4 @@
-"""A task's arguments and result as JSON, by its annotations. Only this module imports msgspec, and only a task's declaration imports it."""
+"""A task's arguments and result as JSON, by its annotations."""
 
 import inspect
 import operator
