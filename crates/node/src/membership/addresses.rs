@@ -81,3 +81,26 @@ pub(super) async fn run(
 
 /// Addresses by node.
 type Addresses = BTreeMap<NodeId, String>;
+
+/// Those of the addresses in another node's metadata that differ from the `registered` ones in this node's. The others
+/// would replace what was heard of a node that has moved and cannot register yet, and gossip does not say that again.
+pub(super) fn news(
+    told: impl Iterator<Item = (NodeId, String)>,
+    registered: Addresses,
+) -> impl Iterator<Item = (NodeId, String)> {
+    told.filter(move |(node, address)| registered.get(node) != Some(address))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_registration_that_is_known_already_is_no_news() {
+        let at = |node, address: &str| (NodeId(node), address.to_owned());
+        let registered = Addresses::from([at(1, "old:9080"), at(2, "old:9081")]);
+        let told = [at(1, "old:9080"), at(2, "new:9081"), at(3, "new:9082")];
+        let found = Vec::from_iter(news(told.clone().into_iter(), registered));
+        assert_eq!(found, told[1..]);
+    }
+}

@@ -6,7 +6,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::join::{AGAIN, Joined, ask_to_join};
-use super::{Membership, quorum_loss};
+use super::{Membership, addresses, quorum_loss};
 use crate::node::{Fatal, OpenError, Past, blocking, copy_marker, is_whole, note_boot, note_older};
 use crate::partition;
 use crate::tier::IS_OUTDATED;
@@ -125,14 +125,15 @@ impl Membership {
         let others = view.nodes().filter(|node| node.id != self.node.id());
         let others = others.map(|node| node.peer.clone());
         let told = self.node.options().cluster.join.iter().cloned();
-        let addresses: BTreeSet<String> = others.chain(told).filter(|at| !at.is_empty()).collect();
-        let asked = addresses
+        let places: BTreeSet<String> = others.chain(told).filter(|at| !at.is_empty()).collect();
+        let asked = places
             .iter()
             .map(|address| ask_to_join(&self.node.peering().peers, address, &join));
         for answer in futures_util::future::join_all(asked).await {
             if let Ok((_, Joined::Welcome { members, .. })) = answer {
-                let members = members.iter().map(|node| (node.id, node.peer.clone()));
-                self.node.peering().hear(members);
+                let told = members.into_iter().map(|node| (node.id, node.peer));
+                let known = view.nodes().map(|node| (node.id, node.peer.clone()));
+                (self.node.peering()).hear(addresses::news(told, known.collect()));
             }
         }
     }
