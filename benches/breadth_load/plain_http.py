@@ -19,14 +19,13 @@ ROUTE = "/v1/topics/records"
 connection = HTTPConnection(URL.removeprefix("http://"))
 
 
-def call(method: str, path: str, body: bytes | None = None, kind: str = "application/json") -> tuple[bytes, str]:
-    """Also returns the position after a page."""
+def call(method: str, path: str, body: bytes | None = None, kind: str = "application/json") -> bytes:
     connection.request(method, path, body, {"content-type": kind})
     response = connection.getresponse()
     content = response.read()
     if response.status != 200:
         raise SystemExit(f"{method} {path}: {response.status} {content!r}")
-    return content, response.getheader("pilgrimage-next", "")
+    return content
 
 
 def write() -> None:
@@ -40,15 +39,16 @@ def publish() -> None:
 
 
 def read() -> None:
-    position = "0"
-    while int(position.partition("@")[0]) < COUNT:
-        position = call("GET", f"{ROUTE}/partitions/0/records?limit=1000&from={position}")[1]
+    offset = 0
+    while offset < COUNT:
+        page = call("GET", f"{ROUTE}/partitions/0/records?limit=1000&from={offset}")
+        offset = int(re.findall(rb'"next":"(\d+)', page[:300] + page[-300:])[0])
 
 
 def group() -> None:
-    request: dict[str, object] = {"topics": ["records"], "member": "00000000000000aa", "limit": 1000, "wait": "1s"}
+    request: dict[str, object] = {"topics": ["records"], "member": "00000000000000aa", "generation": 0, "limit": 1000, "wait": "1s"}
     while True:
-        page = call("POST", "/v1/groups/readers/poll", json.dumps(request).encode())[0]
+        page = call("POST", "/v1/groups/readers/poll", json.dumps(request).encode())
         ends = page[:300] + page[-300:]
         [generation], [positions] = re.findall(rb'"generation":(\d+)', ends)[:1], re.findall(rb'"next":(\[.*?\])', ends)[:1]
         request |= {"generation": int(generation), "commit": (commit := json.loads(positions))}

@@ -61,7 +61,7 @@ export function serialise(value: unknown, options: RecordOptions, encode: boolea
   const { key, headers, delay, partition, timestamp } = options;
   const record: wire.NewRecord = {};
   if (value === TOMBSTONE) record.value = null;
-  else if (isBinary(value)) record.value_base64 = toBase64(toBytes(value));
+  else if (isBinary(value)) record.value_base64 = "";
   else if (value === undefined) throw new TypeError("the value is undefined; use null or TOMBSTONE");
   else record.value = value;
   // The text beside the value marks it as JSON: otherwise null is a tombstone, and a string is plain text.
@@ -77,7 +77,8 @@ export function serialise(value: unknown, options: RecordOptions, encode: boolea
   if (trace.traceparent && !own.some(([name]) => isTraceHeader(name))) record.headers = [...own, ...Object.entries(trace)];
   if (partition !== undefined) record.partition = integer("partition", partition, 0, 2 ** 31);
   if (timestamp !== undefined) record.timestamp = integer("timestamp", Number(timestamp), -8.64e15, 8.64e15);
-  return stringify(record);
+  // Base64 needs no escapes, and looking for them would take longer than writing it.
+  return isBinary(value) ? `{"value_base64":"${toBase64(toBytes(value))}${stringify(record).slice('{"value_base64":"'.length)}` : stringify(record);
 }
 
 /** A key of a response, which is bytes only if it is not UTF-8. */

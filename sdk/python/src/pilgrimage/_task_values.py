@@ -1,10 +1,12 @@
 """A task's arguments and result as JSON, by its annotations."""
 
 import inspect
+import marshal
 import operator
 import sys
 import typing
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from datetime import datetime
 from functools import cached_property, reduce
 from inspect import Parameter
@@ -112,6 +114,16 @@ def _change(sent: Any, arrived: Any, is_exact: bool) -> str | None:
     return next(filter(None, (_change(before, after, is_exact) for before, after in parts)), None)
 
 
+def _copy_of_json(value: object) -> Any:
+    """A copy of a list or a dict that JSON holds exactly, or else `None`. `_change` takes ten times as long to find that out."""
+    with suppress(Exception):
+        # marshal refuses subclasses, and in this version writes equal bytes for equal values of the same types.
+        sent, copy = marshal.dumps(value, 2), msgspec.json.decode(msgspec.json.encode(value))
+        if marshal.dumps(copy, 2) == sent:
+            return copy
+    return None
+
+
 def _without_spawn(hint: Any) -> Any:
     """A task that returns `Spawn[R]` has a result of type `R`."""
     origin, parts = typing.get_origin(hint), typing.get_args(hint)
@@ -197,6 +209,8 @@ class Values:
         hint = self._hint(name)
         if type(value) in _SCALARS and hint.type in (type(value), Any):
             return value
+        if hint.type is Any and (copy := _copy_of_json(value)) is not None:
+            return copy
         try:
             plain = _to_builtins(value)
             arrived, unset = hint.convert(plain), unset_fields(value, name)
