@@ -114,7 +114,7 @@ def _change(sent: Any, arrived: Any, is_exact: bool) -> str | None:
     return next(filter(None, (_change(before, after, is_exact) for before, after in parts)), None)
 
 
-def _copy_of_json(value: object) -> Any:
+def _copy_of_json(value: Any) -> Any:
     """A copy of a list or a dict that JSON holds exactly, or else `None`. `_change` takes ten times as long to find that out."""
     with suppress(Exception):
         # marshal refuses subclasses, and in this version writes equal bytes for equal values of the same types.
