@@ -107,7 +107,7 @@ impl Telemetry {
             is_due.then(|| WARNINGS.charge(paid_until, now, 1))
         };
         let paid_until = &self.warnings_paid_until;
-        match paid_until.fetch_update(Ordering::Relaxed, Ordering::Relaxed, charge) {
+        match paid_until.try_update(Ordering::Relaxed, Ordering::Relaxed, charge) {
             Ok(_) => tracing::warn!(%peer, "{text}"),
             Err(_) => tracing::debug!(%peer, "{text}"),
         }

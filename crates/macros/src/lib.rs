@@ -4,7 +4,8 @@ use proc_macro::TokenStream;
 use quote::{ToTokens, quote};
 use syn::visit_mut::VisitMut;
 use syn::{
-    FnArg, ItemFn, Lifetime, Pat, ReturnType, TypeReference, parse_macro_input, parse_quote,
+    FnArg, ItemFn, Lifetime, Pat, ReceiverKind, ReturnType, TypeReference, parse_macro_input,
+    parse_quote,
 };
 
 /// Makes an `async fn` return a boxed future, so that its body is compiled once, in its own crate. Otherwise every crate
@@ -27,10 +28,13 @@ pub fn boxed(_: TokenStream, item: TokenStream) -> TokenStream {
     for input in &mut signature.inputs {
         match input {
             FnArg::Receiver(receiver) => {
-                if let Some((_, lifetime)) = &mut receiver.reference {
-                    *lifetime = Some(parse_quote!('call));
+                match &mut receiver.kind {
+                    ReceiverKind::Reference(_, lifetime, _) => {
+                        *lifetime = Some(parse_quote!('call))
+                    }
+                    ReceiverKind::Typed(_, of_self) => CallLifetime.visit_type_mut(of_self),
+                    _ => {}
                 }
-                CallLifetime.visit_type_mut(&mut receiver.ty);
                 names.push(receiver.self_token.to_token_stream());
             }
             FnArg::Typed(argument) => {

@@ -22,7 +22,7 @@ struct Sum {
 
 impl Sum {
     fn add(mut self, bytes: &[u8]) -> Self {
-        for pair in bytes.chunks_exact(8) {
+        for pair in bytes.as_chunks::<8>().0 {
             let (first, second) = if self.big_endian {
                 (big(pair, 0), big(pair, 4))
             } else {

@@ -200,7 +200,7 @@ async fn move_when_slow() -> Infallible {
     loop {
         sleep(SLOW_RESPONSE).await;
         if Scope::current().is_none_or(|it| it.try_move(&it.budget_for("background"))) {
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
     }
 }

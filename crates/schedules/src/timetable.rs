@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use croner::errors::CronError;
 use croner::parser::{CronParser, FixedTimeRule};
 use croner::{CivilDateTime, Cron, CronDateTime, Resolution, Weekday};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
@@ -169,7 +169,8 @@ impl Timetable {
             Self::EveryMs(ms) => Some(Timestamp((time.0.checked_div_euclid(*ms)? + 1) * ms)),
             Self::Cron(cron, zone) => {
                 let second = jiff::Timestamp::from_second(time.0.div_euclid(1000)).ok()?;
-                let next = cron.find_next_occurrence(&Local(second.to_zoned(zone.clone())), false);
+                let next = cron
+                    .find_next_occurrence(&Local(second.to_zoned_datetime(zone.clone())), false);
                 Some(Timestamp(next.ok()?.0.timestamp().as_millisecond()))
             }
             Self::Sequence(parts) => parts.iter().find_map(|(since, until, part)| {
@@ -203,9 +204,9 @@ impl Timetable {
     }
 }
 
-/// A time in a zone, for croner, whose own support is for a later version of jiff.
+/// A time in a zone, for croner, whose own type would search beyond [`SEARCH_YEARS`].
 #[derive(Clone)]
-struct Local(Zoned);
+struct Local(ZonedDateTime);
 
 impl CronDateTime for Local {
     fn to_civil(&self) -> CivilDateTime {
@@ -230,7 +231,7 @@ impl CronDateTime for Local {
             [at.month(), at.day(), at.hour(), at.minute(), at.second()].map(|part| part as i8);
         let resolve = || {
             let civil = DateTime::new(at.year() as i16, month, day, hour, minute, second, 0)?;
-            let candidates = self.0.time_zone().to_ambiguous_zoned(civil);
+            let candidates = self.0.time_zone().to_ambiguous_zoned_datetime(civil);
             let (earlier, later) = (candidates.clone().earlier()?, candidates.later()?);
             Ok::<_, jiff::Error>(match (earlier == later, earlier.datetime() == civil) {
                 (true, _) => Resolution::Single(Self(earlier)),

@@ -103,7 +103,7 @@ impl<'a> Signature<'a> {
             .identity(&identity)
             .region(self.region)
             .name("sqs")
-            .time(self.time.into());
+            .time(self.time.try_into().ok()?);
         // Given the body itself, the library could log it.
         let body = SignableBody::Precomputed(hex::encode(Sha256::digest(body)));
         let signable = SignableRequest::new(

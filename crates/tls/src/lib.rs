@@ -26,9 +26,17 @@ use pilgrimage_core::text_file;
 pub use verify::{ServerVerifier, client_verifier};
 
 /// The provider that the embedding program has installed, or else ring.
-fn provider() -> Arc<CryptoProvider> {
+pub fn provider() -> Arc<CryptoProvider> {
     let installed = CryptoProvider::get_default().cloned();
-    installed.unwrap_or_else(|| Arc::new(rustls::crypto::ring::default_provider()))
+    installed.unwrap_or_else(ring_provider)
+}
+
+#[expect(
+    deprecated,
+    reason = "the post-quantum provider would add AWS-LC, a large C library"
+)]
+fn ring_provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// Begins the configuration of a client that trusts what `verifier` accepts.

@@ -138,7 +138,7 @@ impl Contents {
 
     /// The listener's configuration, and the validity of the certificates in it.
     fn server_config(&self) -> Result<(ServerConfig, Vec<Validity>), TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crate::ring_provider();
         let mut validities = Vec::new();
         let verifier = match &self.client_ca {
             None => WebPkiClientVerifier::no_client_auth(),

@@ -87,11 +87,7 @@ const AT_LEAST: &[(&str, [u64; 3], &str)] = &[
 /// Crates that the lock file holds in more than one version, how many, and who keeps the older one.
 /// A ratchet: an entry may go or shrink, and a new one needs a reason that a reviewer accepts.
 const DUPLICATES: &[(&str, usize, &str)] = &[
-    (
-        "base64",
-        2,
-        "0.22: sqlx-core, reqwest, prost-reflect, metrics-exporter-prometheus",
-    ),
+    ("base64", 2, "0.22: sqlx-core, reqwest, prost-reflect"),
     ("bit-vec", 2, "0.8: fancy-regex (jsonschema)"),
     ("block-buffer", 2, "0.10: sha2 0.10"),
     ("cpufeatures", 2, "0.2: sha2 0.10"),
@@ -101,7 +97,7 @@ const DUPLICATES: &[(&str, usize, &str)] = &[
     (
         "hashbrown",
         3,
-        "0.14: dashmap (stateright, tests alone); 0.16: hashlink (sqlx-core), metrics-util",
+        "0.14: dashmap (stateright, tests alone); 0.16: sqlx-core",
     ),
     ("heck", 2, "0.4: ouroboros_macro; not in the binary"),
     ("http", 2, "aws-sigv4 also supports 0.2"),
@@ -111,9 +107,13 @@ const DUPLICATES: &[(&str, usize, &str)] = &[
         3,
         "0.13: criterion, not in the binary; 0.14: chitchat",
     ),
+    ("lock_api", 2, "0.4: parking_lot 0.12"),
+    ("parking_lot", 2, "0.12: every user but object_store"),
+    ("parking_lot_core", 2, "0.9: parking_lot 0.12"),
     ("r-efi", 2, "through getrandom, on UEFI alone"),
-    ("rand", 2, "0.9: metrics-util"),
+    ("rand", 2, "0.9: stateright; not in the binary"),
     ("rand_core", 2, "0.9: rand 0.9"),
+    ("redox_syscall", 2, "through parking_lot, on Redox alone"),
     ("sha2", 2, "0.10: sqlx-core"),
     ("spin", 2, "0.9: flume (sqlx-sqlite)"),
     ("syn", 2, "2: the older derive macros; not in the binary"),

@@ -130,34 +130,43 @@ pub(super) fn parse(text: &str) -> Result<Vec<Node>, Mistake> {
             Mistake::new(line, why)
         })?;
         let mut line = span.start.line();
-        let is_map = matches!(event, Event::MappingEnd);
+        let is_map = matches!(event, Event::MappingEnd { .. });
         let (shape, anchor) = match event {
-            Event::Scalar(_, _, _, Some(_))
-            | Event::SequenceStart(_, _, Some(_))
-            | Event::MappingStart(_, _, Some(_)) => {
+            Event::Scalar { tag: Some(_), .. }
+            | Event::SequenceStart { tag: Some(_), .. }
+            | Event::MappingStart { tag: Some(_), .. } => {
                 let why = "tags are not supported: write {env: NAME} or {file: PATH} for a secret, and quote text that starts with !";
                 return Err(Mistake::new(line, why));
             }
-            Event::Scalar(plain, ScalarStyle::Plain, anchor, _) => match &*plain {
-                // The parser puts this in place of a missing scalar.
-                "~" if span.slice(text) != Some("~") => (Shape::Blank, anchor),
-                "~" | "null" | "Null" | "NULL" => (Shape::Null, anchor),
-                text => (Shape::Plain(text.to_owned()), anchor),
-            },
-            Event::Scalar(text, _, anchor, _) => (Shape::Quoted(text.into_owned()), anchor),
-            Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _) => {
+            Event::Scalar {
+                value,
+                style,
+                anchor_id,
+                ..
+            } => {
+                let shape = match style {
+                    ScalarStyle::Plain { implicit: true, .. } => Shape::Blank,
+                    ScalarStyle::Plain { .. } => match &*value {
+                        "~" | "null" | "Null" | "NULL" => Shape::Null,
+                        _ => Shape::Plain(value.into_owned()),
+                    },
+                    _ => Shape::Quoted(value.into_owned()),
+                };
+                (shape, anchor_id)
+            }
+            Event::SequenceStart { anchor_id, .. } | Event::MappingStart { anchor_id, .. } => {
                 if DEPTH_MAX <= open.len() {
                     return Err(Mistake::new(line, "this is nested too deeply"));
                 }
                 let children = Vec::new();
                 open.push(Open {
                     line,
-                    anchor,
+                    anchor: anchor_id,
                     children,
                 });
                 continue;
             }
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 let Some(ended) = open.pop() else { continue };
                 line = ended.line;
                 match is_map {
@@ -165,8 +174,8 @@ pub(super) fn parse(text: &str) -> Result<Vec<Node>, Mistake> {
                     false => (Shape::List(ended.children), ended.anchor),
                 }
             }
-            Event::Alias(anchor) => {
-                let node = anchors.get(&anchor);
+            Event::Alias { anchor_id, .. } => {
+                let node = anchors.get(&anchor_id);
                 let node = node.ok_or_else(|| Mistake::new(line, "an alias contains itself"))?;
                 let (more, depth) = node.extent();
                 bytes += more;

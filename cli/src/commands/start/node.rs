@@ -68,7 +68,7 @@ pub(super) async fn run(
     }
     let announce = async {
         if let Some(ids) = &args.await_nodes {
-            return local_cluster::write_reports(&running, ids).await;
+            local_cluster::write_reports(&running, ids).await;
         }
         warn_of_setup(node_config);
         // Whether anybody reads this is not what the node lives for.

@@ -26,7 +26,6 @@ mod topic_config;
 pub use address_range::{AddressRange, InvalidAddressRange};
 pub use capability::{Capability, LevelTooLow};
 pub use cleanup::{CleanupPatch, CleanupPolicy, CleanupSettings};
-#[expect(clippy::disallowed_types, reason = "for clients")]
 pub use clock::{Clock, SystemClock};
 pub(crate) use cluster::UNHEARD_EPOCHS;
 pub use cluster::{Incarnation, NodeId, PartitionEpoch, PartitionRecord, Replica, RoundTrip};

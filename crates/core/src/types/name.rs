@@ -106,17 +106,23 @@ macro_rules! name {
 name!(
     /// A topic's name: 1 to 249 of `A-Z a-z 0-9 . _ -`, not `.` or `..`. Names that begin with
     /// `__` [belong to the system](Self::is_internal).
-    TopicName, "topic name", limits::TOPIC_NAME_BYTES
+    TopicName,
+    "topic name",
+    limits::TOPIC_NAME_BYTES
 );
 name!(
     /// The id by which people address a broker (a node): 1 to 64 of `A-Z a-z 0-9 . _ -`.
-    BrokerId, "broker id", limits::BROKER_ID_BYTES
+    BrokerId,
+    "broker id",
+    limits::BROKER_ID_BYTES
 );
 
 name!(
     /// The name of a consumer group or a queue, which share one name space: 1 to 249 of
     /// `A-Z a-z 0-9 . _ -`.
-    GroupName, "group name", limits::GROUP_NAME_BYTES
+    GroupName,
+    "group name",
+    limits::GROUP_NAME_BYTES
 );
 
 /// What the names of the queues behind push subscriptions start with.

@@ -86,10 +86,8 @@ fn name((here, there): &Ends) -> String {
             SocketAddr::V4(end) => end.ip().octets().to_vec(),
             SocketAddr::V6(end) => end.ip().octets().to_vec(),
         };
-        let words = bytes.chunks_exact(4).map(|word| {
-            let word = word.try_into().map(u32::from_ne_bytes);
-            format!("{:08X}", word.unwrap_or_default())
-        });
+        let words = bytes.as_chunks().0.iter();
+        let words = words.map(|word| format!("{:08X}", u32::from_ne_bytes(*word)));
         format!("{}:{:04X}", words.collect::<String>(), end.port())
     };
     format!("{} {}", end(here), end(there))

@@ -91,13 +91,16 @@ fn server(
         store(certificate).certificates,
         certify(owners, &key).unwrap().key,
     );
-    let builder = ServerConfig::builder_with_protocol_versions(&[version]);
+    let provider = pilgrimage_tls::provider();
+    let builder = ServerConfig::builder_with_provider(provider.clone());
+    let builder = builder.with_protocol_versions(&[version]).unwrap();
     let builder = match client_ca {
         None => builder.with_no_client_auth(),
         Some(name) => {
             let mut roots = rustls::RootCertStore::empty();
             roots.add_parsable_certificates(store(name).certificates);
-            let verifier = rustls::server::WebPkiClientVerifier::builder(roots.into());
+            let verifier =
+                rustls::server::WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
             builder.with_client_cert_verifier(verifier.build().unwrap())
         }
     };

@@ -418,7 +418,7 @@ impl Authenticated {
         let spend = |prepaid: u64| Some(prepaid.saturating_sub(bytes));
         let (Ok(prepaid) | Err(prepaid)) =
             self.prepaid
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend);
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, spend);
         if prepaid < bytes {
             self.count_bytes(bytes - prepaid);
         }

@@ -51,7 +51,7 @@ impl<K: Eq + Hash> Limiter<K> {
     {
         let now = self.now();
         let charged = |before| Some(rate.charge(before, now, amount));
-        let _ = (self.entry(key)).fetch_update(Ordering::Relaxed, Ordering::Relaxed, charged);
+        let _ = (self.entry(key)).try_update(Ordering::Relaxed, Ordering::Relaxed, charged);
     }
 
     /// Charges one use, or says how long `key` must wait. Concurrent callers cannot share the last use.
@@ -64,7 +64,7 @@ impl<K: Eq + Hash> Limiter<K> {
             let may_go_on = rate.wait(before, now).is_none();
             may_go_on.then(|| rate.charge(before, now, 1))
         };
-        let taken = (self.entry(key)).fetch_update(Ordering::Relaxed, Ordering::Relaxed, charged);
+        let taken = (self.entry(key)).try_update(Ordering::Relaxed, Ordering::Relaxed, charged);
         rate.wait(taken.err()?, now)
     }
 

@@ -58,7 +58,7 @@ impl ReadBudget {
             let update = |known| Some(decay(known).max(bytes));
             let _ = self
                 .largest_batch
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, update);
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, update);
         }
     }
 

@@ -155,7 +155,7 @@ impl Consumers {
                     _ => {}
                 }
                 lane.has_consumer = due.demand.has_worker;
-                let report = Some(report).filter(|_| !is_partial);
+                let report = (!is_partial).then_some(report);
                 metrics = Some(QueueMetrics {
                     report,
                     pending_dead_letters: None,

@@ -15,7 +15,7 @@ use pilgrimage_metadata::View;
 pub(super) async fn seek(gossip: Gossip, peering: Peering, stop: CancellationToken) {
     let (live, own) = (gossip.live(), gossip.address());
     let seeking = async {
-        for turn in 0_usize.. {
+        for turn in 0..=usize::MAX {
             let view = peering.view.borrow().clone();
             let nodes = view.nodes().map(|node| node.id);
             let unheard: Vec<_> = nodes.filter(|id| !live.borrow().contains_key(id)).collect();

@@ -80,7 +80,7 @@ impl Space {
         let spent = |free: u64| Some(free.saturating_sub(bytes as u64));
         let _ = self
             .free
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, spent);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, spent);
     }
 
     /// Measures the disk that holds `storage`.

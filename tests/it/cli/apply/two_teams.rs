@@ -1,7 +1,7 @@
 //! Two teams apply random files in turn, each with its own keys and scope. They share users, and use each other's topics.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Map, Value, json};
 
 use super::Team;

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::support::{ANY_PORT, BINARY, Node, command, wait_for};
 
@@ -40,7 +40,7 @@ impl Traced {
     }
 
     /// Kills it, and loses each unflushed write with this probability. Returns how many it has lost.
-    pub async fn cut_power(mut self, loss: f64, random: &mut impl Rng) -> usize {
+    pub async fn cut_power(mut self, loss: f64, random: &mut impl RngExt) -> usize {
         self.node.kill();
         let pid = self.node.pid().to_string();
         let is_last = |line: &str| line.split_whitespace().take(2).eq([pid.as_str(), "+++"]);

@@ -1,7 +1,7 @@
 //! Compares every way of reading a key with a scan of its topic, while the topic is rewritten, offloaded and trimmed.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tempfile::TempDir;

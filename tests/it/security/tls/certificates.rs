@@ -13,7 +13,8 @@ fn self_signed(site: &Site, file: &str, name: &str, days: i64) -> i64 {
     let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let end = (Timestamp::now() + SignedDuration::from_hours(24 * days)).to_zoned(TimeZone::UTC);
+    let end =
+        (Timestamp::now() + SignedDuration::from_hours(24 * days)).to_zoned_datetime(TimeZone::UTC);
     params.not_after = rcgen::date_time_ymd(end.year().into(), end.month() as u8, end.day() as u8);
     let key = KeyPair::generate().unwrap();
     site.write(

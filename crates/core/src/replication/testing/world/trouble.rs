@@ -108,7 +108,7 @@ impl World {
                 self.fence(id);
             }
             55..62 | 75..81 if self.mutant.is_none() => {
-                let slow = Some(id).filter(|_| self.rng.percent(75));
+                let slow = self.rng.percent(75).then_some(id);
                 self.controller.hold_out(slow, &mut self.history);
             }
             55..75 => self.part(node),
