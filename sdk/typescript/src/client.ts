@@ -1,5 +1,5 @@
 import { ApiKeys } from "./api_keys.js";
-import { isBytes, keyBytes, toBase64, toText } from "./bytes.js";
+import { isBytes, keyBytes, toText } from "./bytes.js";
 import { Consumers, type Stopped } from "./consumers.js";
 import { hasCode } from "./errors.js";
 import { Group } from "./group.js";
@@ -140,7 +140,7 @@ export class Client {
     onlyOptions(options, ["key", "expiresIn"]);
     const { key, expiresIn } = options;
     const body: wire.NewToken = { topic, expires_in: durationText("expiresIn", expiresIn) };
-    if (typeof key === "string" || isBytes(key)) body.key_base64 = toBase64(keyBytes(key));
+    if (typeof key === "string" || isBytes(key)) body.key_base64 = keyBytes(key).toBase64();
     else if ("key" in options) throw new TypeError("the key must be a string or a Uint8Array; leave it out for a token that reads the whole topic");
     return toCamel(await this.#transport.json<wire.IssuedToken>("POST", "/v1/tokens", { body }));
   }

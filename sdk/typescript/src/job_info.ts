@@ -1,6 +1,5 @@
 // A job's id, and what the node says about the job.
 
-import { fromBase64 } from "./bytes.js";
 import type { Priority } from "./job_options.js";
 import { keyOf, type Position } from "./records.js";
 import type * as wire from "./wire.js";
@@ -89,7 +88,7 @@ export function jobInfo<Result, Progress>(job: wire.Job, enumerable = false): Jo
   };
   const details: JobDetails = {
     task: job.task ?? undefined,
-    input: job.input_base64 == null ? job.input : fromBase64(job.input_base64),
+    input: job.input_base64 == null ? job.input : Uint8Array.fromBase64(job.input_base64),
     submittedAt: job.submitted_at ?? undefined,
     startedAt: job.started_at ?? undefined,
     endedAt: job.ended_at ?? undefined,

@@ -39,5 +39,5 @@ interface Modules {
 
 type Host = { process?: { getBuiltinModule?<Name extends keyof Modules>(name: Name): Modules[Name] } };
 
-/** Missing before Node.js 20.16. The modules are not imported, because bundlers for other hosts would fail on them. */
+/** Missing on other hosts than Node.js. The modules are not imported, because bundlers for those hosts would fail on them. */
 export const builtinLoader = () => (globalThis as Host).process?.getBuiltinModule;

@@ -12,7 +12,7 @@ const CONNECT_TIMEOUT = 10_000;
 /** Its own agents stand in for those of `fetch`, which knows nothing of a proxy or limit on the global ones. */
 export function nodeHttp(agents: "own" | "global"): Http {
   const load = builtinLoader();
-  if (!load) throw new TypeError("nodeHttp needs Node.js 20.16 or later");
+  if (!load) throw new TypeError("nodeHttp needs Node.js");
   const ownAgents: Partial<Record<string, object>> = {};
 
   /** A program may look for the code where `fetch` has it. */

@@ -1,4 +1,4 @@
-import { fromCheckedBase64, isBinary, toBytes } from "./bytes.js";
+import { isBinary, toBytes } from "./bytes.js";
 import { SignatureError } from "./errors.js";
 
 const TOLERANCE_SECONDS = 300;
@@ -13,7 +13,7 @@ function header(headers: RequestHeaders, name: string): string {
 
 function base64OrEmpty(text: string): Uint8Array<ArrayBuffer> {
   try {
-    return fromCheckedBase64(text);
+    return Uint8Array.fromBase64(text);
   } catch {
     return new Uint8Array();
   }

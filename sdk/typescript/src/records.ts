@@ -1,6 +1,6 @@
 // Conversion of records to and from their JSON form.
 
-import { exact, fromBase64, isBinary, isBytes, toBase64, toBytes } from "./bytes.js";
+import { exact, isBinary, isBytes, toBytes } from "./bytes.js";
 import { stringify } from "./json.js";
 import { integer } from "./options.js";
 import { type Duration, durationText, isDate } from "./time.js";
@@ -45,7 +45,7 @@ export const EXACT_VALUES = { "pilgrimage-values": "exact" };
 
 function headerPair([name, value]: readonly [string, HeaderValue]): wire.HeaderPair {
   exact("the header name", name);
-  if (isBytes(value)) return [`${name};base64`, `base64:${toBase64(value)}`];
+  if (isBytes(value)) return [`${name};base64`, `base64:${value.toBase64()}`];
   if (typeof value !== "string") throw new TypeError(`the header ${name} must be a string or a Uint8Array`);
   return [name, value];
 }
@@ -65,10 +65,10 @@ export function serialise(value: unknown, options: RecordOptions, encode: boolea
   else if (value === undefined) throw new TypeError("the value is undefined; use null or TOMBSTONE");
   else record.value = value;
   // The text beside the value marks it as JSON: otherwise null is a tombstone, and a string is plain text.
-  if (value === null || (encode && typeof value === "string")) record.value_base64 = toBase64(toBytes(stringify(value)));
+  if (value === null || (encode && typeof value === "string")) record.value_base64 = toBytes(stringify(value)).toBase64();
 
   if (typeof key === "string") record.key = exact("the key", key);
-  else if (isBytes(key)) record.key_base64 = toBase64(key);
+  else if (isBytes(key)) record.key_base64 = key.toBase64();
   else if (key != null) throw new TypeError("the key must be a string or a Uint8Array");
 
   if (headers) record.headers = headerPairs(headers).map(headerPair);
@@ -78,22 +78,22 @@ export function serialise(value: unknown, options: RecordOptions, encode: boolea
   if (partition !== undefined) record.partition = integer("partition", partition, 0, 2 ** 31);
   if (timestamp !== undefined) record.timestamp = integer("timestamp", Number(timestamp), -8.64e15, 8.64e15);
   // Base64 needs no escapes, and looking for them would take longer than writing it.
-  return isBinary(value) ? `{"value_base64":"${toBase64(toBytes(value))}${stringify(record).slice('{"value_base64":"'.length)}` : stringify(record);
+  return isBinary(value) ? `{"value_base64":"${toBytes(value).toBase64()}${stringify(record).slice('{"value_base64":"'.length)}` : stringify(record);
 }
 
 /** A key of a response, which is bytes only if it is not UTF-8. */
 export function keyOf({ key, key_base64 }: Pick<wire.Record, "key" | "key_base64">): string | Uint8Array | undefined {
-  return key_base64 == null ? (key ?? undefined) : fromBase64(key_base64);
+  return key_base64 == null ? (key ?? undefined) : Uint8Array.fromBase64(key_base64);
 }
 
 /** Converts a record of a response that was requested with `EXACT_VALUES`. */
 export function deserialise<T>(topic: string, record: wire.Record): StoredRecord<T> {
   const { partition, offset, timestamp, value_base64 } = record;
   let value = record.value;
-  if (value === undefined) value = fromBase64(value_base64 ?? "");
+  if (value === undefined) value = Uint8Array.fromBase64(value_base64 ?? "");
   else if (value === null && value_base64 == null) value = TOMBSTONE;
   const rawHeaders = (record.headers ?? []).map(([name, text]): [string, HeaderValue] =>
-    name.endsWith(";base64") && text.startsWith("base64:") ? [name.slice(0, -7), fromBase64(text.slice(7))] : [name, text],
+    name.endsWith(";base64") && text.startsWith("base64:") ? [name.slice(0, -7), Uint8Array.fromBase64(text.slice(7))] : [name, text],
   );
   return { topic, partition, offset, timestamp, key: keyOf(record), value: value as T, headers: Object.fromEntries(rawHeaders), rawHeaders };
 }

@@ -1,6 +1,6 @@
 // Requests, with credentials, timeouts, failover and retries.
 
-import { hex, isBytes, toBase64, toBytes, toText } from "./bytes.js";
+import { isBytes, toBytes, toText } from "./bytes.js";
 import { compress, isLoopback } from "./compression.js";
 import { connectionError, NotFoundError, PilgrimageError, responseError, UnavailableError } from "./errors.js";
 import { isEventStream } from "./event_stream.js";
@@ -33,7 +33,7 @@ export interface ClientOptions {
   /** Replaces the global `fetch`, for example to trust a private CA. */
   fetch?: ((url: string, init: RequestInit) => Promise<Response>) | undefined;
   /**
-   * `true` sends requests with `node:http` and its global agents, which needs Node.js 20.16, and `false` with `fetch`.
+   * `true` sends requests with `node:http` and its global agents, which needs Node.js, and `false` with `fetch`.
    * Default: `node:http` with agents of its own, unless the program has replaced or configured `fetch`.
    */
   nodeHttp?: boolean | undefined;
@@ -135,7 +135,7 @@ export function queryString(query: Call["query"] = {}): string {
     const value = query[name];
     if (value === undefined || value === false) continue;
     // Positions stay short if their separators are not escaped.
-    text += `${text ? "&" : "?"}${name}=${isBytes(value) ? hex(value, "%") : encodeURIComponent(value).replace(/%(2C|3A|40)/g, decodeURIComponent)}`;
+    text += `${text ? "&" : "?"}${name}=${isBytes(value) ? value.toHex().replace(/../g, "%$&") : encodeURIComponent(value).replace(/%(2C|3A|40)/g, decodeURIComponent)}`;
   }
   return text;
 }
@@ -163,7 +163,7 @@ export class Transport {
     this.#urls = baseUrls(urls);
     if ((options.user === undefined) !== (options.password === undefined)) throw new TypeError("give user and password together");
     if (options.token !== undefined && options.user !== undefined) throw new TypeError("give either a token, or user and password");
-    if (typeof crypto === "undefined") throw new TypeError("Web Crypto is missing; run Node.js 18 with --experimental-global-webcrypto");
+    if (!("fromBase64" in Uint8Array)) throw new TypeError("Uint8Array.fromBase64 is missing; upgrade to Node.js 26, or to a current browser");
     this.#options = { ...options };
     this.#http = chooseHttp(options);
     this.#timeout = timeLimit("timeout", options.timeout ?? "30s");
@@ -337,7 +337,7 @@ export class Transport {
 
   #credentials(token: string | undefined): Record<string, string> | undefined {
     const { user, password } = this.#options;
-    if (user !== undefined) return { authorization: `Basic ${toBase64(toBytes(`${user}:${password}`))}` };
+    if (user !== undefined) return { authorization: `Basic ${toBytes(`${user}:${password}`).toBase64()}` };
     return this.#options.token === undefined ? undefined : bearer(token!);
   }
 

@@ -50,6 +50,6 @@ describe("CommonJS", () => {
 
   test("Jest runs the client", async () => {
     const config = JSON.stringify({ testMatch: ["**/hosts/*.spec.cjs"], roots: ["hosts"], transform: {}, testTimeout: 120_000, watchman: false });
-    await run(`${process.env.HOSTS}/node_modules/.bin/jest`, ["--config", config, "--runInBand"], { NODE_URL: node.url, NODE_OPTIONS: process.version.startsWith("v18.") ? "--experimental-global-webcrypto" : "" });
+    await run(`${process.env.HOSTS}/node_modules/.bin/jest`, ["--config", config, "--runInBand"], { NODE_URL: node.url });
   });
 });

@@ -6,7 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { startNode } from "./nodes.mjs";
 
 const nodes = [];
-// Node.js 18 runs a hook of the root only when the event loop is empty, so each suite calls this inside `describe`.
+// Each suite calls this inside `describe`, so that its nodes end with it.
 export const stopNodesAfterwards = () => after(() => nodes.forEach((node) => node.kill()));
 
 export async function start(flags, variables) {

@@ -21,7 +21,7 @@ Runs the tasks of the app that FILE exports as EXPORT, or else as \`app\` or its
   --help                     Print this text
 
 SIGTERM and Ctrl-C stop the worker gracefully. A second one ends it, unless its own event loop is blocked.
-For TypeScript, use Node.js 22.18 or later, or a loader: NODE_OPTIONS="--import tsx".`;
+TypeScript with JSX or enums needs a loader: NODE_OPTIONS="--import tsx".`;
 
 /** A mistake whose message says all, so that no stack is printed. */
 export class UsageError extends Error {}

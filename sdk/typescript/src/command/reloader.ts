@@ -1,4 +1,4 @@
-// Restarts the worker when a source file changes. `node --watch` loses a file that an editor has replaced, in Node.js 20 on Linux.
+// Restarts the worker when a source file changes.
 
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
