@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """The Django app of src/docs/tasks.md: a mailing list that welcomes, imports, exports and prunes its contacts.
 
-To try it with Python 3.12 or later, run these commands here, and open http://localhost:8000:
+To try it with Python 3.15 or later, run these commands here, and open http://localhost:8000:
 
     pip install ../../sdk/python django
     pilgrimage start &

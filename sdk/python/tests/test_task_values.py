@@ -85,7 +85,7 @@ class Renamed(pydantic.BaseModel):
 class Patch(pydantic.BaseModel):
     id: UUID = pydantic.Field(default_factory=uuid4)
     name: str | None = None
-    parts: dict[str, list["Patch"]] = {}
+    parts: dict[str, list[Patch]] = {}
 
 
 @dataclass

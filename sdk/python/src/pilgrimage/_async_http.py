@@ -56,7 +56,7 @@ class _LoopConnections:
         if not self.users:
             await self.connector.close()
 
-    async def lifetime(self) -> AsyncGenerator[None, None]:
+    async def lifetime(self) -> AsyncGenerator[None]:
         """asyncio closes a generator when its loop ends or it becomes garbage, and has no other hook for either."""
         try:
             yield
@@ -198,7 +198,7 @@ class _Exchange:
             await self._connections.leave()
 
 
-_Loops = dict[asyncio.AbstractEventLoop, tuple[_LoopConnections, AsyncGenerator[None, None]]]
+_Loops = dict[asyncio.AbstractEventLoop, tuple[_LoopConnections, AsyncGenerator[None]]]
 
 
 class AsyncHttp:

@@ -211,7 +211,7 @@ class BlockingHttp:
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
-    def blocking(self) -> "BlockingHttp":
+    def blocking(self) -> BlockingHttp:
         return self
 
     def close(self) -> None:

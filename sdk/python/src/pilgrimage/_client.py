@@ -24,6 +24,9 @@ from ._tokens import Key, create_token
 from ._transport import Transport, cluster_of, path
 from ._writes import publish
 
+# Importing aiohttp takes longer than importing all the rest, and a blocking program needs none of it.
+lazy from ._async_http import AsyncHttp
+
 
 def _topic_body(settings: _wire.TopicPatch) -> dict[str, object]:
     """Numbers stay as they are, because the settings count in milliseconds."""
@@ -130,9 +133,6 @@ class AsyncClient(AsyncRecordCalls):
         close_timeout: Duration | None = CLOSE_TIMEOUT,
         share: bool | None = None,
     ) -> None:
-        # Importing aiohttp takes longer than importing all the rest, and a blocking program needs none of it.
-        from ._async_http import AsyncHttp
-
         cluster = cluster_of(urls, timeout, retry_for, compress, share)
         self._http = AsyncHttp(BlockingHttp(Access(cluster.urls, token, user, password, tls)))
         super().__init__(Transport(cluster, self._http, Lifetime(close_timeout)))

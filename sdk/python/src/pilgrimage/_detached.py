@@ -11,8 +11,8 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from importlib.machinery import BuiltinImporter
-from importlib.util import module_from_spec, spec_from_loader
+from importlib.machinery import BuiltinImporter, ModuleSpec
+from importlib.util import module_from_spec
 from typing import Any
 
 _POLL_INTERVAL = 0.002
@@ -118,8 +118,6 @@ def available(connection: socket.socket, limit: int) -> bytes:
 
 def _unpatched(name: str) -> Any:
     """A new copy of a built-in module. Under gevent, a thread would be a greenlet, and its wait would block all others."""
-    spec = spec_from_loader(name, BuiltinImporter())
-    assert spec is not None
-    module = module_from_spec(spec)
+    module = module_from_spec(ModuleSpec(name, BuiltinImporter()))
     BuiltinImporter.exec_module(module)
     return module

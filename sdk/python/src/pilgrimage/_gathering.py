@@ -74,7 +74,7 @@ class Batch:
         self.trace = self._sent[0].trace if self._is_lone else {}
         self.records = [call.draft.encoded(None) if self._is_lone else call.shared_record() for call in self._sent]
 
-    def copy_for(self, call: Write) -> "Batch":
+    def copy_for(self, call: Write) -> Batch:
         """The same request, which this call alone sends and waits for. Under the same key, the node stores each record once."""
         del self.calls[call]
         self.uncertain = True

@@ -92,5 +92,5 @@ class Http(Protocol):
 
     async def sleep(self, seconds: float) -> None: ...
 
-    def blocking(self) -> "Http":
+    def blocking(self) -> Http:
         """The same client's connections for threads."""

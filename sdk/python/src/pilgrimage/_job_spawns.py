@@ -2,14 +2,11 @@
 
 from collections.abc import Iterable, Mapping
 from datetime import datetime
-from typing import Generic, TypeVar
 
 from ._job_options import EXPIRES_HEADER, UNIQUE_HEADER, expiry_header
 from ._outcomes import Reject
 from ._records import Headers, due_header, header_pairs, json_list, to_json
 from ._time import Duration
-
-R = TypeVar("R", covariant=True)
 
 PARENT_HEADER, CHILDREN_HEADER = "job-parent", "job-children"
 _MAX_CHILDREN = 100_000
@@ -43,7 +40,7 @@ class CallOptions:
 _PLAIN = CallOptions(None, None, None)
 
 
-class Call(Generic[R]):
+class Call[R]:
     """A job for `spawn` that is not stored yet, as `task.call` and `jobs.call` make it. `R` is its result."""
 
     __slots__ = ("_options", "_value")
@@ -52,7 +49,7 @@ class Call(Generic[R]):
         self._value, self._options = to_json(value), options
 
 
-class Spawn(Generic[R]):
+class Spawn[R]:
     """What `job.spawn` returns, and its handler must return. `R` is the result of `then`."""
 
     __slots__ = ("_fields",)

@@ -12,7 +12,7 @@ from contextlib import suppress
 from contextvars import Context, copy_context
 from dataclasses import dataclass, field
 from types import TracebackType
-from typing import Any, Literal, NamedTuple, TypeVar, overload
+from typing import Any, Literal, NamedTuple, overload
 from urllib.parse import unquote
 
 from . import _wire
@@ -25,8 +25,6 @@ from ._records import Message, decode_message
 from ._stacks import present_traceback
 from ._thread_calls import THREAD_CALLS
 from ._transport import log
-
-R = TypeVar("R")
 
 _BUFFER_BYTES = 2**20
 _MAX_VALUES = 10_000
@@ -54,7 +52,7 @@ class Attempt:
     """`before_begin` is called in the handler's thread. `on_output` is called when there is something to send, and not again until `take` has found nothing."""
 
     def __init__(
-        self, route: str, delivery: _wire.Message, since: float, before_begin: Callable[["Attempt"], object], on_output: Callable[["Attempt"], object], read_children: ReadPage
+        self, route: str, delivery: _wire.Message, since: float, before_begin: Callable[[Attempt], object], on_output: Callable[[Attempt], object], read_children: ReadPage
     ) -> None:
         self.route, self.delivery, self._before_begin, self._on_output = route, delivery, before_begin, on_output
         self.id = job_id(delivery["topic"], delivery["partition"], delivery["offset"], delivery["timestamp"])
@@ -100,7 +98,7 @@ class Attempt:
         """For log lines. Any producer can write the header, so a name that could forge a line is left out."""
         return f"{self.id} (task {self.task})" if self.task and len(self.task) <= 128 and self.task.isprintable() else self.id
 
-    def job(self) -> "RunningJob":
+    def job(self) -> RunningJob:
         message = decode_message(self.delivery)
         return RunningJob(
             message.topic, message.partition, message.offset, message.timestamp, message.key, message.value, message.header_pairs, self.number, self.token, self.id, self
@@ -215,7 +213,7 @@ class _Room:
     def __init__(self, attempt: Attempt) -> None:
         self._attempt = attempt
 
-    def __await__(self) -> Generator[Any, None, None]:
+    def __await__(self) -> Generator[Any]:
         # A handler that awaits nothing else must still let other tasks run.
         yield from asyncio.sleep(0).__await__()
         while self._attempt.must_wait(_BUFFER_BYTES):
@@ -272,7 +270,7 @@ class RunningJob(Message):
         return _Room(self._attempt)
 
     @overload
-    def spawn(self, children: Iterable[object], *, then: Call[Spawn[R] | R]) -> Spawn[R]: ...
+    def spawn[R](self, children: Iterable[object], *, then: Call[Spawn[R] | R]) -> Spawn[R]: ...
     @overload
     def spawn(self, children: Iterable[object], *, then: Mapping[str, Any] | Sequence[Any] | float | None) -> Spawn[Any]: ...
     def spawn(self, children: Iterable[object], *, then: object) -> Spawn[Any]:

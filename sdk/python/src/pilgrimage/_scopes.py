@@ -12,7 +12,7 @@ import math
 import threading
 import time
 from collections.abc import Callable
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 # Longer than a node holds a shared write for a partition that is in trouble.
 _THREAD_LEADER_TIMEOUT = 2.0
@@ -71,9 +71,6 @@ class Part(Protocol):
     async def close(self) -> None: ...
 
 
-P = TypeVar("P", bound=Part)
-
-
 class Scope:
     """`mutex` guards the parts, and is never held across I/O or logging. No part refers to the client, which could then not become garbage."""
 
@@ -84,7 +81,7 @@ class Scope:
         self.apart_until = -math.inf
         self._parts: dict[object, Any] = {}
 
-    def part(self, kind: Callable[["Scope"], P]) -> P:
+    def part[P: Part](self, kind: Callable[[Scope], P]) -> P:
         part: P = self._parts.get(kind) or self._parts.setdefault(kind, kind(self))
         return part
 

@@ -74,7 +74,7 @@ class Delivery(Entry):
     """The result of one `send`. Call `result()`, or await it in asyncio."""
 
     __slots__ = ("_sender",)
-    _sender: "Sender"
+    _sender: Sender
 
     def done(self) -> bool:
         """Whether the record is acknowledged or has failed."""
@@ -102,7 +102,7 @@ class Delivery(Entry):
 class Flush:
     """Waits for the first `count` records. Each of several flushes at once sees a failure."""
 
-    sender: "Sender"
+    sender: Sender
     count: int
     failure: PilgrimageError | None
 
@@ -114,7 +114,7 @@ class Sender:
     """One producer in one process. It is in `unsettled` while it has records, or a failure that no flush has raised."""
 
     def __init__(
-        self, transport: Transport, unsettled: set["Sender"], route: str, linger: float, batch_bytes: int, buffer_bytes: int, encode: bool
+        self, transport: Transport, unsettled: set[Sender], route: str, linger: float, batch_bytes: int, buffer_bytes: int, encode: bool
     ) -> None:
         self._transport, self._unsettled, self._route, self._encode = transport, unsettled, route, encode
         self._pid, self._process = os.getpid(), _PROCESS.get()
@@ -236,7 +236,7 @@ class Sender:
         try:
             dispatcher.start()
         except RuntimeError:
-            # Python 3.12 starts no thread while the program exits.
+            # No thread starts at a limit of threads, or late in the program's exit.
             self._buffer.hurry()
             self._dispatch()
 

@@ -68,7 +68,7 @@ def run(command: list[str], descriptor: int, wait: Callable[[int, Callable[[], i
     return keeper > 0
 
 
-def _strings(words: Sequence[bytes]) -> "ctypes.Array[c_char_p]":
+def _strings(words: Sequence[bytes]) -> ctypes.Array[c_char_p]:
     return (c_char_p * (len(words) + 1))(*words)
 
 

@@ -6,12 +6,9 @@ from datetime import datetime
 from functools import partial, update_wrapper
 from typing import (
     Any,
-    Generic,
-    ParamSpec,
     Protocol,
     Self,
     TypedDict,
-    TypeVar,
     Unpack,
     cast,
     overload,
@@ -29,12 +26,6 @@ from ._task_store import Store, Target
 from ._threads import finish
 from ._time import Duration, positive_seconds
 from ._writes import check_key
-
-P = ParamSpec("P")
-Returned = TypeVar("Returned", covariant=True)
-R = TypeVar("R", covariant=True)
-H = TypeVar("H")
-T = TypeVar("T")
 
 Arguments = tuple[Any, ...] | Mapping[str, Any]
 """The positional arguments of one job, or its arguments by name."""
@@ -70,7 +61,7 @@ class App(Protocol):
     def _on_commit(self, send: Callable[[], object]) -> None: ...
 
 
-class _Task(Generic[P, Returned, R]):
+class _Task[**P, Returned, R]:
     """`Returned` is what a direct call returns, and `R` the result of a job. They differ for a coroutine function."""
 
     def __init__(self, app: App, declaration: Declaration) -> None:
@@ -142,7 +133,7 @@ class _Task(Generic[P, Returned, R]):
 
         return self._encoded(args, kwargs, draft)
 
-    def _encoded(self, args: tuple[object, ...], kwargs: Mapping[str, object], serialise: Callable[[object], T]) -> T:
+    def _encoded[T](self, args: tuple[object, ...], kwargs: Mapping[str, object], serialise: Callable[[object], T]) -> T:
         values = self._declaration.values
         value = values.encode(args, kwargs)
         try:
@@ -169,7 +160,7 @@ class _Task(Generic[P, Returned, R]):
         store = self._app._store
         return AsyncTaskHandle(self._declaration, self._app._tasks, store.jobs(self.queue), await store.submit(self._to, self._draft(args, kwargs)))
 
-    async def _submit_many(self, calls: Iterable[Arguments], wrap: Callable[[AsyncTaskHandle[R]], H]) -> list[H]:
+    async def _submit_many[H](self, calls: Iterable[Arguments], wrap: Callable[[AsyncTaskHandle[R]], H]) -> list[H]:
         self._job_headers.check_many()
         store = self._app._store
         ids: list[str] = []
@@ -186,7 +177,7 @@ class _Task(Generic[P, Returned, R]):
         return handles()
 
 
-class AsyncTask(_Task[P, Returned, R]):
+class AsyncTask[**P, Returned, R](_Task[P, Returned, R]):
     """A function that workers run. Calling it runs it here."""
 
     async def submit(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncTaskHandle[R]:
@@ -198,9 +189,9 @@ class AsyncTask(_Task[P, Returned, R]):
         return await self._submit_many(calls, lambda handle: handle)
 
     @overload
-    async def results(self, handles: Iterable[AsyncTaskHandle[Spawn[T]]], wait: Duration = 0) -> list[T]: ...
+    async def results[T](self, handles: Iterable[AsyncTaskHandle[Spawn[T]]], wait: Duration = 0) -> list[T]: ...
     @overload
-    async def results(self, handles: Iterable[AsyncTaskHandle[Spawn[T] | T]], wait: Duration = 0) -> list[T]: ...
+    async def results[T](self, handles: Iterable[AsyncTaskHandle[Spawn[T] | T]], wait: Duration = 0) -> list[T]: ...
     async def results(self, handles: Iterable[AsyncTaskHandle[object]], wait: Duration = 0) -> list[Any]:
         """Waits up to `wait` for all these jobs, with few requests, and returns their results in order. It raises as `result` does for the first without one."""
         return await results_of(list(handles), wait)
@@ -210,7 +201,7 @@ class AsyncTask(_Task[P, Returned, R]):
         return self._handle(id)
 
 
-class Task(_Task[P, Returned, R]):
+class Task[**P, Returned, R](_Task[P, Returned, R]):
     """A function that workers run. Calling it runs it here."""
 
     def submit(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R]:
@@ -222,9 +213,9 @@ class Task(_Task[P, Returned, R]):
         return finish(self._submit_many(calls, TaskHandle))
 
     @overload
-    def results(self, handles: Iterable[TaskHandle[Spawn[T]]], wait: Duration = 0) -> list[T]: ...
+    def results[T](self, handles: Iterable[TaskHandle[Spawn[T]]], wait: Duration = 0) -> list[T]: ...
     @overload
-    def results(self, handles: Iterable[TaskHandle[Spawn[T] | T]], wait: Duration = 0) -> list[T]: ...
+    def results[T](self, handles: Iterable[TaskHandle[Spawn[T] | T]], wait: Duration = 0) -> list[T]: ...
     def results(self, handles: Iterable[TaskHandle[object]], wait: Duration = 0) -> list[Any]:
         """Waits up to `wait` for all these jobs, with few requests, and returns their results in order. It raises as `result` does for the first without one."""
         return finish(results_of([handle._twin for handle in handles], wait))

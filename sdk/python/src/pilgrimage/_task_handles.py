@@ -3,7 +3,7 @@
 import time
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, overload
 
 from ._job_children import ChildOutcome, ChildPages
 from ._job_info import Job
@@ -12,9 +12,6 @@ from ._task_declaration import Declaration, child_result
 from ._task_store import StoredJobs
 from ._threads import finish
 from ._time import Duration, seconds
-
-R = TypeVar("R", covariant=True)
-T = TypeVar("T")
 
 
 class TaskError(Exception):
@@ -45,7 +42,7 @@ def _why_no_result(job: Job) -> str | None:
     return None if job.has_result else f"done, but {job.result_error or 'it has no result'}"
 
 
-class AsyncTaskHandle(Generic[R]):
+class AsyncTaskHandle[R]:
     """One job of a task."""
 
     def __init__(self, task: Declaration, tasks: Mapping[str, Declaration], jobs: StoredJobs, id: str) -> None:
@@ -59,9 +56,9 @@ class AsyncTaskHandle(Generic[R]):
         return await self._jobs.get(self.id, wait=wait, input=input)
 
     @overload
-    async def result(self: "AsyncTaskHandle[Spawn[T]]", wait: Duration = 0) -> T: ...
+    async def result[T](self: AsyncTaskHandle[Spawn[T]], wait: Duration = 0) -> T: ...
     @overload
-    async def result(self: "AsyncTaskHandle[Spawn[T] | T]", wait: Duration = 0) -> T: ...
+    async def result[T](self: AsyncTaskHandle[Spawn[T] | T], wait: Duration = 0) -> T: ...
     async def result(self, wait: Duration = 0) -> Any:
         """Waits up to `wait` for what the task returns, or its `then`. Raises `TaskPendingError` if the job has not ended, and `TaskFailedError` if it has no result."""
         return self._result_of(await self.get(wait))
@@ -100,7 +97,7 @@ async def results_of(handles: Sequence[AsyncTaskHandle[object]], wait: Duration)
     return [handle._result_of(ended.get(handle.id) or await handle.get(max(deadline - time.monotonic(), 0))) for handle in handles]
 
 
-class TaskHandle(Generic[R]):
+class TaskHandle[R]:
     """One job of a task."""
 
     def __init__(self, twin: AsyncTaskHandle[R]) -> None:
@@ -114,9 +111,9 @@ class TaskHandle(Generic[R]):
         return finish(self._twin.get(wait, input=input))
 
     @overload
-    def result(self: "TaskHandle[Spawn[T]]", wait: Duration = 0) -> T: ...
+    def result[T](self: TaskHandle[Spawn[T]], wait: Duration = 0) -> T: ...
     @overload
-    def result(self: "TaskHandle[Spawn[T] | T]", wait: Duration = 0) -> T: ...
+    def result[T](self: TaskHandle[Spawn[T] | T], wait: Duration = 0) -> T: ...
     def result(self, wait: Duration = 0) -> Any:
         """Waits up to `wait` for what the task returns, or its `then`. Raises `TaskPendingError` if the job has not ended, and `TaskFailedError` if it has no result."""
         return finish(self._twin.result(wait))

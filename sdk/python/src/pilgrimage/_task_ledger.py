@@ -41,17 +41,17 @@ class Entry:
     name: _Name | None = None
     latest_due: float = math.inf
     expires: float = math.inf
-    replaced_by: "Entry | None" = None
+    replaced_by: Entry | None = None
     # A parent and its children have `then`, and that has the `children`.
-    then: "Entry | None" = None
+    then: Entry | None = None
     is_child: bool = False
-    children: "list[Entry] | None" = None
+    children: list[Entry] | None = None
     ended_children: int = 0
 
     def has_ended(self) -> bool:
         return self.job["state"] in ("done", "dead", "cancelled", "replaced", "expired")
 
-    def covering(self) -> "Entry":
+    def covering(self) -> Entry:
         """The job that has replaced it last, or else itself."""
         found, passed = self, []
         while found.replaced_by is not None:
@@ -61,11 +61,11 @@ class Entry:
             entry.replaced_by = found
         return found
 
-    def spawned(self) -> "Entry | None":
+    def spawned(self) -> Entry | None:
         """The `then` of a parent."""
         return None if self.is_child else self.then
 
-    def followed(self) -> "Entry":
+    def followed(self) -> Entry:
         """The job whose result its id leads to."""
         found = self.covering()
         while (then := found.spawned()) is not None:

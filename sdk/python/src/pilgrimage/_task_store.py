@@ -45,7 +45,7 @@ class Store(Protocol):
 
     def jobs(self, queue: str) -> StoredJobs: ...
 
-    def blocking(self) -> "Store":
+    def blocking(self) -> Store:
         """The same store for callers without an event loop."""
 
 

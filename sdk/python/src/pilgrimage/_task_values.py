@@ -3,8 +3,8 @@
 import inspect
 import marshal
 import operator
-import sys
 import typing
+from annotationlib import Format
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import datetime
@@ -35,12 +35,8 @@ _UNSET = "$unset"
 
 
 def signature_of(function: Callable[..., object]) -> inspect.Signature:
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format
-
-        # Otherwise a name that is not defined yet would raise.
-        return inspect.signature(function, annotation_format=Format.FORWARDREF)
-    return inspect.signature(function)
+    # In the default format, a name that is not defined yet would raise.
+    return inspect.signature(function, annotation_format=Format.FORWARDREF)
 
 
 def _to_builtin(value: Any) -> object:

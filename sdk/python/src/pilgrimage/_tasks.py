@@ -4,7 +4,7 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from importlib import import_module
-from typing import Any, ParamSpec, Protocol, TypeVar, Unpack, overload
+from typing import Any, Protocol, Unpack, overload
 
 from ._client import AsyncClient
 from ._job_handler import Around
@@ -23,10 +23,6 @@ from ._time import Duration, positive_seconds
 from ._transport import Transport
 from ._work import Assignment, WorkOptions, work, work_async
 from ._worker import Declare
-
-P = ParamSpec("P")
-R = TypeVar("R")
-T = TypeVar("T")
 
 # The hooks of a queue run one at a time, so one that hangs would block all others.
 _HOOK_TIMEOUT = 300
@@ -75,7 +71,7 @@ class _App:
         return nullcontext()
 
     @contextmanager
-    def _testing(self, collected: Callable[[MemoryStore], T], is_async: bool) -> Iterator[T]:
+    def _testing[T](self, collected: Callable[[MemoryStore], T], is_async: bool) -> Iterator[T]:
         store = MemoryStore(self._tasks, Dispatch(self._tasks, self._adapt, lambda _: False), self._before_test_step, self._around_test_attempt, is_async)
         previous, self._store = self._store, store
         try:
@@ -104,9 +100,9 @@ class _App:
 
 class _Decorator(Protocol):
     @overload
-    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, Coroutine[Any, Any, R], R]: ...
+    def __call__[**P, R](self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, Coroutine[Any, Any, R], R]: ...
     @overload
-    def __call__(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
+    def __call__[**P, R](self, function: Callable[P, R], /) -> Task[P, R, R]: ...
 
 
 class Tasks(_App):
@@ -123,9 +119,9 @@ class Tasks(_App):
         self.client = client
 
     @overload
-    def task(self, function: Callable[P, Coroutine[Any, Any, R]], /, **options: Unpack[TaskOptions]) -> Task[P, Coroutine[Any, Any, R], R]: ...
+    def task[**P, R](self, function: Callable[P, Coroutine[Any, Any, R]], /, **options: Unpack[TaskOptions]) -> Task[P, Coroutine[Any, Any, R], R]: ...
     @overload
-    def task(self, function: Callable[P, R], /, **options: Unpack[TaskOptions]) -> Task[P, R, R]: ...
+    def task[**P, R](self, function: Callable[P, R], /, **options: Unpack[TaskOptions]) -> Task[P, R, R]: ...
     @overload
     def task(self, /, **options: Unpack[TaskOptions]) -> _Decorator: ...
     def task(self, function: Function | None = None, /, **options: Unpack[TaskOptions]) -> Any:
@@ -144,9 +140,9 @@ class Tasks(_App):
 
 class _AsyncDecorator(Protocol):
     @overload
-    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> AsyncTask[P, Coroutine[Any, Any, R], R]: ...
+    def __call__[**P, R](self, function: Callable[P, Coroutine[Any, Any, R]], /) -> AsyncTask[P, Coroutine[Any, Any, R], R]: ...
     @overload
-    def __call__(self, function: Callable[P, R], /) -> AsyncTask[P, R, R]: ...
+    def __call__[**P, R](self, function: Callable[P, R], /) -> AsyncTask[P, R, R]: ...
 
 
 class AsyncTasks(_App):
@@ -159,9 +155,9 @@ class AsyncTasks(_App):
         self.client = client
 
     @overload
-    def task(self, function: Callable[P, Coroutine[Any, Any, R]], /, **options: Unpack[TaskOptions]) -> AsyncTask[P, Coroutine[Any, Any, R], R]: ...
+    def task[**P, R](self, function: Callable[P, Coroutine[Any, Any, R]], /, **options: Unpack[TaskOptions]) -> AsyncTask[P, Coroutine[Any, Any, R], R]: ...
     @overload
-    def task(self, function: Callable[P, R], /, **options: Unpack[TaskOptions]) -> AsyncTask[P, R, R]: ...
+    def task[**P, R](self, function: Callable[P, R], /, **options: Unpack[TaskOptions]) -> AsyncTask[P, R, R]: ...
     @overload
     def task(self, /, **options: Unpack[TaskOptions]) -> _AsyncDecorator: ...
     def task(self, function: Function | None = None, /, **options: Unpack[TaskOptions]) -> Any:

@@ -6,10 +6,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any, ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
+from typing import Any
 
 THREAD_CALLS: ContextVar[set[Future[Any]]] = ContextVar("pilgrimage_thread_calls")
 """The unfinished calls of the current job's attempt."""
@@ -21,7 +18,7 @@ def note_thread_calls(loop: asyncio.AbstractEventLoop) -> None:
     with suppress(RuntimeError):
 
         class Executor(concurrent.futures.ThreadPoolExecutor):
-            def submit(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+            def submit[**P, T](self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
                 call = super().submit(function, *args, **kwargs)
                 if (calls := THREAD_CALLS.get(None)) is not None:
                     calls.add(call)

@@ -10,14 +10,12 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ._forks import halt_if_inherited, new_thread
 
-T = TypeVar("T")
 
-
-def finish(coroutine: Coroutine[Any, Any, T]) -> T:
+def finish[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Runs shared code in the calling thread. Over blocking I/O it never suspends, so it needs no event loop."""
     try:
         coroutine.send(None)
@@ -28,7 +26,7 @@ def finish(coroutine: Coroutine[Any, Any, T]) -> T:
     raise RuntimeError("a blocking call was suspended")
 
 
-class PerProcess(Generic[T]):
+class PerProcess[T]:
     """A value that each process creates for itself. A child keeps its parent's untouched, since it shares their sockets."""
 
     def __init__(self, create: Callable[[], T]) -> None:
@@ -58,7 +56,7 @@ class Threads:
         self._closed = False
         self._start()
 
-    def submit(self, job: Callable[[], T]) -> Future[T]:
+    def submit[T](self, job: Callable[[], T]) -> Future[T]:
         future: Future[T] = Future()
         with self._changed:
             self._jobs.append((future, contextvars.copy_context(), job))
@@ -97,7 +95,7 @@ class Threads:
                 self._unfinished -= 1
 
 
-def in_thread(job: Callable[[], T], name: str) -> Future[T]:
+def in_thread[T](job: Callable[[], T], name: str) -> Future[T]:
     """Runs a job in a new thread. Raises `RuntimeError` if none can be started."""
     threads = Threads(1, name)
     try:

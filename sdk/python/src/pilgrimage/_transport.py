@@ -115,12 +115,12 @@ class Transport:
             self.check_open()
             yield
 
-    def lasting(self) -> "Transport":
+    def lasting(self) -> Transport:
         """A transport that stays open when the client closes, so that work in progress can be finished."""
         self.check_open()
         return Transport(self._cluster, self._http)
 
-    def blocking(self) -> "Transport":
+    def blocking(self) -> Transport:
         """The same transport for the package's own threads, which use no event loop."""
         return Transport(self._cluster, self._http.blocking(), self.lifetime)
 

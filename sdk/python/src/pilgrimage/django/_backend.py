@@ -6,7 +6,7 @@ A priority other than 0 is a further member, because a job has only one of four.
 import inspect
 import sys
 from contextlib import suppress
-from typing import Any, NamedTuple, ParamSpec, TypeVar
+from typing import Any, NamedTuple
 
 from django.tasks import DEFAULT_TASK_QUEUE_NAME
 from django.tasks.backends.base import BaseTaskBackend
@@ -27,12 +27,9 @@ from .._threads import finish
 from ._results import UNKNOWN_WORKER, error_of, new_result, result_of, time_of, update
 from ._settings import configured_app
 
-P = ParamSpec("P")
-R = TypeVar("R")
-
 
 class _Declared(NamedTuple):
-    task: "Task[..., Any]"
+    task: Task[..., Any]
     ours: _task.Task[..., Any, Any]
 
 
@@ -52,7 +49,7 @@ class Backend(BaseTaskBackend):
         super().__init__(alias, params)
         self._app = configured_app()
 
-    def validate_task(self, task: "Task[..., Any]") -> None:
+    def validate_task(self, task: Task[..., Any]) -> None:
         """Django calls this for each declaration, and for each copy that `using` makes."""
         super().validate_task(task)
         declared = _DECLARED.get(task.module_path)
@@ -61,7 +58,7 @@ class Backend(BaseTaskBackend):
         elif task.queue_name not in (declared.task.queue_name, *self.queues):
             raise InvalidTask(f"no worker would know the queue {task.queue_name!r}; list it in the backend's QUEUES")
 
-    def enqueue(self, task: "Task[P, R]", args: Any, kwargs: Any) -> "TaskResult[P, R]":
+    def enqueue[**P, R](self, task: Task[P, R], args: Any, kwargs: Any) -> TaskResult[P, R]:
         self.validate_task(task)
         try:
             inspect.signature(task.func).bind(*([None] if task.takes_context else []), *args, **kwargs)
@@ -75,7 +72,7 @@ class Backend(BaseTaskBackend):
         task_enqueued.send(type(self), task_result=result)
         return result
 
-    def get_result(self, result_id: str) -> "TaskResult[..., Any]":
+    def get_result(self, result_id: str) -> TaskResult[..., Any]:
         self._app.discover()
         # An id may come from a visitor, who must not reach the queues of another project.
         if (queue := self._queue_of(result_id)) is None:
@@ -97,11 +94,11 @@ class Backend(BaseTaskBackend):
         topic, queues = str(id).partition(":")[0], {*self._app._open_queues, *(declared.ours.queue for declared in _DECLARED.values())}
         return topic if topic in queues else next((queue for queue in queues for priority in PRIORITIES if priority_topic(queue, priority) == topic), None)
 
-    def _as_enqueued(self, task: "Task[..., Any]", id: str, priority: int) -> "Task[..., Any]":
+    def _as_enqueued(self, task: Task[..., Any], id: str, priority: int) -> Task[..., Any]:
         names: dict[str | None, str] = {self._queue(name): name for name in self.queues}
         return task.using(backend=self.alias, queue_name=names.get(self._queue_of(id)), priority=priority)
 
-    def _declare(self, task: "Task[..., Any]") -> None:
+    def _declare(self, task: Task[..., Any]) -> None:
         original = getattr(sys.modules.get(task.func.__module__), task.name, None)
         if isinstance(original, Task) and original.func is task.func:
             raise InvalidTask(f"no worker would know {task.module_path}, which is declared for the backend {original.backend!r}")
@@ -116,7 +113,7 @@ class Backend(BaseTaskBackend):
             raise InvalidTask(str(error)) from None
         self._app._open_queues += [queue for queue in queues if queue not in self._app._open_queues]
 
-    def _run(self, task: "Task[..., Any]", args: list[Any], kwargs: dict[str, Any], priority: int) -> object:
+    def _run(self, task: Task[..., Any], args: list[Any], kwargs: dict[str, Any], priority: int) -> object:
         job, now = self._app.current_job(), timezone.now()
         result = new_result(self._as_enqueued(task, job.id, priority), job.id, args, kwargs, time_of(job.timestamp))
         update(result, status=TaskResultStatus.RUNNING, started_at=now, last_attempted_at=now, worker_ids=[UNKNOWN_WORKER] * job.attempt)
@@ -136,7 +133,7 @@ class Backend(BaseTaskBackend):
         self._finish(result, status=TaskResultStatus.SUCCESSFUL, _return_value=value)
         return value
 
-    def _finish(self, result: "TaskResult[..., Any]", **fields: object) -> None:
+    def _finish(self, result: TaskResult[..., Any], **fields: object) -> None:
         update(result, finished_at=timezone.now(), **fields)
         task_finished.send_robust(type(self), task_result=result)
 

@@ -4,7 +4,7 @@ import builtins
 import re
 import sys
 from datetime import UTC, datetime
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from django.conf import settings
 from django.tasks.base import Task, TaskError, TaskResult, TaskResultStatus
@@ -12,14 +12,11 @@ from django.utils import timezone
 
 from .._job_info import Job
 
-P = ParamSpec("P")
-R = TypeVar("R")
-
 # Django counts the attempts by their workers, which a node does not name.
 UNKNOWN_WORKER = "unknown"
 
 
-def new_result(task: "Task[P, R]", id: str, args: list[Any], kwargs: dict[str, Any], enqueued_at: datetime | None) -> "TaskResult[P, R]":
+def new_result[**P, R](task: Task[P, R], id: str, args: list[Any], kwargs: dict[str, Any], enqueued_at: datetime | None) -> TaskResult[P, R]:
     """The result of a job that has not begun."""
     return TaskResult(
         task=task,
@@ -37,7 +34,7 @@ def new_result(task: "Task[P, R]", id: str, args: list[Any], kwargs: dict[str, A
     )
 
 
-def update(result: "TaskResult[..., Any]", **fields: object) -> None:
+def update(result: TaskResult[..., Any], **fields: object) -> None:
     """A result is frozen, and Django's own backends change it in this way."""
     for name, value in fields.items():
         object.__setattr__(result, name, value)
@@ -59,7 +56,7 @@ def error_of(reason: str, stack: str | None) -> TaskError:
     return TaskError(exception_class_path=path, traceback=stack or reason)
 
 
-def result_of(task: "Task[..., Any]", job: Job) -> "TaskResult[..., Any]":
+def result_of(task: Task[..., Any], job: Job) -> TaskResult[..., Any]:
     # A job that another client has submitted can have any value.
     value = job.input if isinstance(job.input, dict) else {}
     result = new_result(task, job.id, value.get("args", []), value.get("kwargs", {}), time_of(job.submitted_at))
