@@ -19,9 +19,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
-T = TypeVar("T")
 # What one turn measured, by the title of its row.
 Figures = dict[str, float]
 Sides = dict[str, Callable[[], Figures]]
@@ -102,7 +101,7 @@ class Refused(Exception):
     """A server did not carry out a request."""
 
 
-def wait_for(what: str, attempt: Callable[[], T], interval: float = 0.02) -> T:
+def wait_for[T](what: str, attempt: Callable[[], T], interval: float = 0.02) -> T:
     """Repeats `attempt` until it returns a true value."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while time.monotonic() < deadline:
@@ -303,7 +302,7 @@ def each_variant(builds: Sequence[str], variants: Sequence[str], turn: Callable[
     return {f"{name}, {variant}": side for variant in variants for name, side in each_build(builds, turn, variant, *arguments).items()}
 
 
-def alternating(sides: Sequence[T], rounds: int) -> Iterator[tuple[int, T]]:
+def alternating[T](sides: Sequence[T], rounds: int) -> Iterator[tuple[int, T]]:
     """The turns with their rounds. Each round begins with the next side, so that a drifting machine affects all alike."""
     return ((number, sides[(number + index) % len(sides)]) for number in range(rounds) for index in range(len(sides)))
 
@@ -322,7 +321,7 @@ def spread(values: Sequence[float]) -> str:
 
 def markdown(header: list[str], rows: list[list[str]]) -> str:
     widths = [max(map(len, column)) for column in zip(header, *rows, strict=True)]
-    return "".join(f"| {' | '.join(map(str.ljust, cells, widths))} |\n" for cells in [header, ["-" * width for width in widths], *rows])
+    return "".join(f"| {' | '.join(map(str.ljust, cells, widths, strict=True))} |\n" for cells in [header, ["-" * width for width in widths], *rows])
 
 
 def compare(title: str, sides: Sides, rounds: int, ratios: bool = True) -> dict[str, Figures]:

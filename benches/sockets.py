@@ -7,7 +7,7 @@ from collections.abc import Generator, Iterable, Mapping, Sequence
 from harness import HOST, TIMEOUT_SECONDS, VALUE, Refused, connect
 
 # Yields each request of one connection, and is sent the body of its response.
-Script = Generator[bytes, bytes, None]
+Script = Generator[bytes, bytes]
 
 _TOKEN = re.compile(rb'"token":("[^"]+")')
 _LENGTH = re.compile(rb"content-length: (\d+)")

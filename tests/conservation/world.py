@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import count, cycle
-from typing import Any, TypeVar
+from typing import Any
 
 from drivers.cluster import Cluster
 from drivers.descriptions import describe
@@ -21,8 +21,6 @@ from model.log import Log
 from model.queue import Queue
 from model.records import Position, Record
 from model.rules import require
-
-T = TypeVar("T")
 
 # SQS creates these queues with their topics. The queue `orders` has its topic's name, so SQS reaches it too.
 SQS_QUEUES = ["jobs", "jobs.fifo"]
@@ -43,7 +41,7 @@ class Skip(Exception):
     """The step does not apply to the current state."""
 
 
-def pick(items: Sequence[T], percent: int) -> T:
+def pick[T](items: Sequence[T], percent: int) -> T:
     if not items:
         raise Skip
     return items[len(items) * percent // 100]

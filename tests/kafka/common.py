@@ -6,7 +6,7 @@ import secrets
 import sys
 import time
 from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import requests
 from confluent_kafka import (
@@ -18,7 +18,6 @@ from confluent_kafka import (
     TopicPartition,
 )
 
-T = TypeVar("T")
 Settings = dict[str, Any]
 
 URL = sys.argv[1].rstrip("/")
@@ -47,7 +46,7 @@ def http(method: str, path: str, **arguments: Any) -> Any:
     return response.json() if response.content else None
 
 
-def wait_for(what: str, look: Callable[[], T]) -> T:
+def wait_for[T](what: str, look: Callable[[], T]) -> T:
     """Polls until `look` returns something true."""
     deadline = time.monotonic() + TIMEOUT
     while not (found := look()):

@@ -2,7 +2,7 @@
 
 import re
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from unittest.mock import patch
 
@@ -42,7 +42,7 @@ def only_an_intact_and_recent_signature_is_accepted() -> None:
         with refused(error):
             Queue(sqs, queue.url).send()
     for minutes, expected in {-17: MISMATCH, -13: "accepted", 13: "accepted", 17: MISMATCH}.items():
-        with patch("botocore.auth.get_current_datetime", return_value=datetime.now(timezone.utc) + timedelta(minutes=minutes)):
+        with patch("botocore.auth.get_current_datetime", return_value=datetime.now(UTC) + timedelta(minutes=minutes)):
             equal(outcome(partial(Queue(connect(node.url, key), queue.url).send, str(minutes))), expected)
     equal(sorted(node.values(queue.name)), ["-13", "13"])
 

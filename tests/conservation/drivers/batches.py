@@ -1,15 +1,10 @@
 """The batches of a binary read, as src/docs/internals/log_format.md describes them."""
 
 import struct
-import sys
+from compression import zstd
 from io import BytesIO
 
 from model.records import Position, Seen
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 MEDIA_TYPE = "application/vnd.pilgrimage.batches"
 # batch_len, partition, base_offset, append_time, log_flags, codec, record_count, base_timestamp, extension_len and last_offset_delta.

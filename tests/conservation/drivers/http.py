@@ -92,7 +92,7 @@ class Http:
             return result
         raise self.failure(f"{method} {path}", result)
 
-    def lines(self, path: str, body: object, key: str | None = None) -> Generator[Any, None, None]:
+    def lines(self, path: str, body: object, key: str | None = None) -> Generator[Any]:
         """Posts once, and yields each line of the response as soon as it has arrived."""
         content, headers = self.prepare(body, key, "*/*")
         with self.transport(f"POST {path}"), self.pool.request("POST", self.url() + path, content, headers=headers, preload_content=False) as response:

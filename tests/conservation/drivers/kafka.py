@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import cycle
-from typing import Any, TypeVar
+from typing import Any
 
 from confluent_kafka import (
     OFFSET_BEGINNING,
@@ -23,13 +23,12 @@ from model.rules import require
 
 from drivers.waiting import NotYet, eventually, expect
 
-T = TypeVar("T")
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 # The node converts batches for these names to lz4, gzip, zstd, lz4 and no codec.
 SOFTWARE = ["confluent-kafka-python", "kafka-python", "kgo", "apache-kafka-java", "unknown"]
 
 
-def retry(call: Callable[[], T]) -> T:
+def retry[T](call: Callable[[], T]) -> T:
     def attempt() -> T:
         try:
             return call()

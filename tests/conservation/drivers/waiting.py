@@ -2,12 +2,9 @@
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from harness import TIMEOUT
 from model.rules import Violation
-
-T = TypeVar("T")
 
 
 class NotYet(Violation):
@@ -19,7 +16,7 @@ def expect(condition: object, kind: str, *details: object) -> None:
         raise NotYet(kind, "; ".join(map(str, details)))
 
 
-def eventually(attempt: Callable[[], T]) -> T:
+def eventually[T](attempt: Callable[[], T]) -> T:
     """Repeats `attempt` while it raises `NotYet`."""
     deadline, backoff = time.monotonic() + TIMEOUT, 0.02
     while True:

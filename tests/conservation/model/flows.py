@@ -25,8 +25,8 @@ class Job:
     # How many children its worker spawns.
     fan_out: int | None = None
     # The spawn that has made it, and the accepted one that it has made.
-    origin: "Spawn | None" = field(default=None, repr=False)
-    spawn: "Spawn | None" = field(default=None, repr=False)
+    origin: Spawn | None = field(default=None, repr=False)
+    spawn: Spawn | None = field(default=None, repr=False)
     id: str | None = None
     acknowledged_at: float = inf
     has_run: bool = False

@@ -87,10 +87,10 @@ class Record:
     def may_be_in(self, partition: int) -> bool:
         return not self.position or self.position.partition == partition
 
-    def may_share_partition(self, other: "Record") -> bool:
+    def may_share_partition(self, other: Record) -> bool:
         return not other.position or self.may_be_in(other.position.partition)
 
-    def shares_partition(self, other: "Record") -> bool:
+    def shares_partition(self, other: Record) -> bool:
         return bool(self.position and other.position and self.may_share_partition(other))
 
     def __repr__(self) -> str:

@@ -174,7 +174,7 @@ def place_of(job: str) -> dict[str, int]:
     return dict(zip(("partition", "offset", "timestamp"), map(int, job.split(":")[1:]), strict=True))
 
 
-def submit(world: World, queue: Queue, records: list[Record], earlier: list[str]) -> Generator[Any, None, None]:
+def submit(world: World, queue: Queue, records: list[Record], earlier: list[str]) -> Generator[Any]:
     """Returns the lines that follow the ids."""
     path, key = f"{World.path(queue.name)}/jobs?wait=60s&topic={records[0].topic}", f"write-{records[0].id}"
     lines = world.http.lines(path, {"jobs": [to_json(it) for it in records], "ids": earlier}, key)
@@ -182,7 +182,7 @@ def submit(world: World, queue: Queue, records: list[Record], earlier: list[str]
     return lines
 
 
-def listen(world: World, lines: Generator[Any, None, None], awaited: set[str], told: dict[str, Any]) -> None:
+def listen(world: World, lines: Generator[Any], awaited: set[str], told: dict[str, Any]) -> None:
     """Reads until the awaited jobs have ended or the response has. `told` gets None for a job that was not found."""
     while awaited - told.keys() and (line := next(lines, None)):
         if job := line.get("job"):

@@ -19,9 +19,8 @@ import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 Command = Sequence[object]
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -41,7 +40,7 @@ def equal(found: object, expected: object) -> None:
     assert found == expected, f"\n   found {found!r:.2000}\nexpected {expected!r:.2000}"
 
 
-def wait_for(what: str, look: Callable[[], T], interval: float = 0.1) -> T:
+def wait_for[T](what: str, look: Callable[[], T], interval: float = 0.1) -> T:
     """Polls until `look` returns something true. A failed HTTP request counts as false."""
     deadline, failure = time.monotonic() + TIMEOUT, None
     while time.monotonic() < deadline:
@@ -123,7 +122,7 @@ class Process:
         assert not self.process.poll(), f"{self.name} ended with {self.process.returncode}:\n{self.log()[-5000:]}"
         return Path(f"{self.name}.out").read_text().split("\n")[:-1]
 
-    def wait_for(self, what: str, look: Callable[[], T]) -> T:
+    def wait_for[T](self, what: str, look: Callable[[], T]) -> T:
         """Gives up as soon as the program fails."""
         return wait_for(what, lambda: self.lines() is not None and look(), 0.3)
 

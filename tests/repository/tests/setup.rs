@@ -19,9 +19,9 @@ for present in apt-get cargo cc chromedriver chromium curl faketime git iptables
   stub bin/$present ''
 done
 stub bin/uname 'echo Linux aarch64'
-stub bin/node 'echo v20.19.0'
+stub bin/node 'echo v26.0.0'
 stub bin/go 'echo go version go1.26.0'
-stub bin/javac 'echo javac 17.0.1'
+stub bin/javac 'echo javac 25.0.1'
 stub pinned-node 'echo v99.0.0'
 stub bin/micromamba 'echo "${9%%=*}" >>installed; mkdir -p "$5/bin"; cp pinned-node "$5/bin/node"'
 stub .ci/install-tools ''
@@ -46,19 +46,18 @@ fn run_twice(change: &str) -> (Output, String) {
 #[test]
 fn only_what_is_missing_or_too_old_is_installed_and_only_once() {
     for (change, package, node) in [
-        ("", "", "v20.19.0\n"),
-        ("stub bin/node 'echo v24.0.0'", "", "v24.0.0\n"),
+        ("", "", "v26.0.0\n"),
+        ("stub bin/node 'echo v28.0.0'", "", "v28.0.0\n"),
         ("stub bin/node 'echo v18.20.4'", "nodejs\n", "v99.0.0\n"),
-        ("stub bin/node 'echo v20.18.3'", "nodejs\n", "v99.0.0\n"),
-        ("stub bin/node 'echo v22.11.0'", "nodejs\n", "v99.0.0\n"),
+        ("stub bin/node 'echo v24.11.0'", "nodejs\n", "v99.0.0\n"),
         ("rm bin/node", "nodejs\n", "v99.0.0\n"),
-        ("stub bin/go 'echo go1.19.8'", "go-nocgo\n", "v20.19.0\n"),
-        ("stub bin/javac 'echo javac 11'", "openjdk\n", "v20.19.0\n"),
-        ("stub bin/python3 'exit 1'", "python\n", "v20.19.0\n"),
+        ("stub bin/go 'echo go1.19.8'", "go-nocgo\n", "v26.0.0\n"),
+        ("stub bin/javac 'echo javac 21'", "openjdk\n", "v26.0.0\n"),
+        ("stub bin/python3 'exit 1'", "python\n", "v26.0.0\n"),
         (
             "stub bin/cargo '[ $1 != nextest ]'",
             "cargo-nextest\n",
-            "v20.19.0\n",
+            "v26.0.0\n",
         ),
     ] {
         let (output, installed) = run_twice(change);

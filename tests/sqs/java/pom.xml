@@ -5,6 +5,6 @@
   <artifactId>java</artifactId>
   <version>0</version>
   <dependencies>
-    <dependency><groupId>software.amazon.awssdk</groupId><artifactId>sqs</artifactId><version>2.59.7</version></dependency>
+    <dependency><groupId>software.amazon.awssdk</groupId><artifactId>sqs</artifactId><version>2.61.10</version></dependency>
   </dependencies>
 </project>
