@@ -10,7 +10,8 @@ use std::sync::LazyLock;
 /// that depends on it are built again when `CARGO_MANIFEST_DIR` or `OUT_DIR` changes.
 static EXAMPLES: LazyLock<PathBuf> = LazyLock::new(|| {
     let tests = std::env::current_exe().unwrap();
-    let profile = tests.ancestors().nth(2).unwrap();
+    // This program is PROFILE/build/PACKAGE/HASH/out/NAME.
+    let profile = tests.ancestors().nth(5).unwrap();
     let mut build = Command::new(env!("CARGO"));
     build
         .current_dir(env!("CARGO_MANIFEST_DIR"))
