@@ -26,9 +26,18 @@ export function locate(target: string): { file: string; name: string | undefined
   return { file, name };
 }
 
+async function importFile(file: string): Promise<Exports> {
+  try {
+    return await import(pathToFileURL(file).href);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException | undefined)?.code !== "ERR_UNKNOWN_FILE_EXTENSION") throw error;
+    throw new UsageError(`${(error as Error).message}; for JSX, install tsx and set NODE_OPTIONS="--import tsx"`);
+  }
+}
+
 export async function loadApp(target: string): Promise<App> {
   const { file, name } = locate(target);
-  const module: Exports = await import(pathToFileURL(file).href);
+  const module = await importFile(file);
   // Node.js finds only some names of a CommonJS module. Its default has them all.
   const scopes: Exports[] = isApp(module.default) ? [module] : [module, Object(module.default)];
   const names = name ? [name] : ["app", "default"];
