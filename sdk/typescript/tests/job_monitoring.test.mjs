@@ -19,8 +19,8 @@ describe("Sentry and OpenTelemetry", () => {
     const { url } = await start(["--partitions", "1"]);
     const [events, exporter] = [[], new InMemorySpanExporter()];
     const send = async ([, items]) => (events.push(...items.filter(([{ type }]) => type === "event").map(([, event]) => event)), {});
-    Sentry.init({ dsn: `${url.replace("//", "//key@")}/1`, transport: () => ({ send, flush: async () => true }), defaultIntegrations: false, skipOpenTelemetrySetup: true });
-    new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register({ contextManager: new Sentry.SentryContextManager() });
+    Sentry.init({ dsn: `${url.replace("//", "//key@")}/1`, transport: () => ({ send, flush: async () => true }), defaultIntegrations: false, integrations: [Sentry.openTelemetryIntegration()] });
+    new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
     const tracer = trace.getTracer("test");
 
     const client = new Client(url);
