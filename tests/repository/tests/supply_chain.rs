@@ -100,8 +100,6 @@ const DUPLICATES: &[(&str, usize, &str)] = &[
         "0.14: dashmap (stateright, tests alone); 0.16: sqlx-core",
     ),
     ("heck", 2, "0.4: ouroboros_macro; not in the binary"),
-    ("http", 2, "aws-sigv4 also supports 0.2"),
-    ("http-body", 2, "aws-smithy-types also supports 0.4"),
     (
         "itertools",
         3,
