@@ -168,7 +168,8 @@ def test_an_unusual_exception_keeps_its_error_and_stack(client, name, work, capl
     with running(work, {"thread": fails_here, "coroutine": coroutine, "lambda": lambda job: coroutine(job)}[kind], around=hook):
         for id, error in zip(ids, errors, strict=True):
             stack, text = wait_until(lambda id=id: jobs.get(id).stack), f"{error.__name__}: 402"
-            assert "in fails_here" in stack and stack.endswith(text) and jobs.get(id).last_error.endswith(text) and text in caplog.text
+            ending = text + ("\nIgnored error getting __notes__: KeyError('__notes__')" if error is FieldsError else "")
+            assert "in fails_here" in stack and stack.endswith(ending) and jobs.get(id).last_error.endswith(ending) and text in caplog.text
     assert "FieldsError: cause" in stack
 
 

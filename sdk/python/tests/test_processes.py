@@ -134,7 +134,7 @@ def test_a_child_does_all_that_a_thread_does(client, name, jobs, worker, tmp_pat
         process.terminate()
         process.wait(TIMEOUT)
     output = (tmp_path / "output").read_text()
-    assert f"around {failed.id} in {child}" in output and f"printed by {child}" in output and output.count("out of paper") == 1
+    assert f"around {failed.id} in {child}" in output and f"printed by {child}" in output and output.count("ValueError: out of paper") == 1
     assert len(values(client, f"{name}.made")) == 1 and not is_alive(child)
 
 

@@ -1,5 +1,7 @@
 """API keys."""
 
+import builtins
+
 from . import _wire
 from ._time import Duration, duration_fields
 from ._transport import Transport, path
@@ -27,7 +29,7 @@ class AsyncApiKeys:
         """Revokes a key, which stops its subscriptions, schedules and sources."""
         await self._transport.delete(path("api-keys", id))
 
-    async def list(self) -> list[_wire.ApiKey]:
+    async def list(self) -> builtins.list[_wire.ApiKey]:
         """All keys, with what they own and without their secrets."""
         found: _wire.ApiKeyList = await self._transport.json("GET", "/v1/api-keys")
         return found["api_keys"]

@@ -1,9 +1,10 @@
 """Requests under asyncio, over aiohttp."""
 
 import asyncio
+import sys
 import weakref
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from typing import cast
 
@@ -63,6 +64,21 @@ class _LoopConnections:
         finally:
             await self.scope.close()
             await self.leave()
+
+
+def _begin(lifetime: AsyncGenerator[None], loop: asyncio.AbstractEventLoop) -> Awaitable[None]:
+    """asyncio's own finalizer calls `aclose` at once, which warns if the loop never runs again."""
+
+    def finalize(garbage: AsyncGenerator[object]) -> None:
+        with suppress(RuntimeError):
+            loop.call_soon_threadsafe(lambda: loop.create_task(garbage.aclose()))
+
+    hooks = sys.get_asyncgen_hooks()
+    sys.set_asyncgen_hooks(finalizer=finalize)
+    try:
+        return anext(lifetime)
+    finally:
+        sys.set_asyncgen_hooks(*hooks)
 
 
 class _Turn:
@@ -220,7 +236,7 @@ class AsyncHttp:
         connections = _LoopConnections()
         lifetime = connections.lifetime()
         loops[loop] = connections, lifetime
-        await anext(lifetime)
+        await _begin(lifetime, loop)
         return connections
 
     async def enter(self) -> Scope:

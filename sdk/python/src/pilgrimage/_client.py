@@ -1,5 +1,6 @@
 """The asyncio client."""
 
+import builtins
 import ssl
 from collections.abc import AsyncIterator, Sequence
 from datetime import timedelta
@@ -58,7 +59,7 @@ class AsyncTopics:
         """Deletes a topic and its records."""
         await self._transport.delete(path("topics", name))
 
-    async def list(self, prefix: str | None = None) -> list[_wire.Topic]:
+    async def list(self, prefix: str | None = None) -> builtins.list[_wire.Topic]:
         """All topics, or those whose names start with `prefix`."""
         return await self._transport.list("topics", prefix=prefix)
 

@@ -13,7 +13,7 @@ from ._job_spawns import Spawn
 from ._job_values import output_json
 from ._outcomes import Outcome, Reject, Retry, is_failure, outcome_of
 from ._running_job import Attempt, RunningJob, logged
-from ._stacks import described, log_error, stack_of
+from ._stacks import described, stack_of
 from ._transport import log
 
 Around = Callable[[RunningJob], AbstractContextManager[object]]
@@ -120,7 +120,7 @@ def log_failure(attempt: Attempt, error: BaseException | None) -> None:
     if isinstance(error, Exception) and is_failure(error) and attempt.is_first_failure():
         # A logging handler that fails must not change the job's outcome.
         with suppress(Exception):
-            log_error(error, "attempt %d of job %s failed", attempt.number, attempt.label)
+            log.error("attempt %d of job %s failed", attempt.number, attempt.label, exc_info=error)
 
 
 def log_unstored(attempt: Attempt, reason: str) -> None:

@@ -1,5 +1,6 @@
 """Jobs: the messages of a queue, with an id, progress and a result."""
 
+import builtins
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from datetime import datetime
 from functools import partial
@@ -75,7 +76,7 @@ class AsyncJobCalls:
         idempotency_key: str | None = None,
         deadline: Duration | None = None,
         **options: Unpack[RecordOptions],
-    ) -> list[str]:
+    ) -> builtins.list[str]:
         """Stores a job for each value in full requests, and returns the ids in order. `deadline` is for each request, and `unique` a function of the value.
 
         If it fails, the error has the `ids` of the earlier requests, whose jobs are stored.

@@ -1,5 +1,6 @@
 """Schedules: records that the cluster writes on a timetable."""
 
+import builtins
 import uuid
 from typing import Unpack
 
@@ -59,6 +60,6 @@ class AsyncSchedules:
         """Deletes a schedule. Its records are kept."""
         await self._transport.delete(path("schedules", name))
 
-    async def list(self) -> list[_wire.Schedule]:
+    async def list(self) -> builtins.list[_wire.Schedule]:
         """All schedules, by name."""
         return await self._transport.list("schedules")

@@ -1,5 +1,6 @@
 """Sources: URLs that verify a provider's webhooks and store them in a topic."""
 
+import builtins
 from typing import Unpack
 
 from . import _wire
@@ -26,6 +27,6 @@ class AsyncSources:
         """Deletes a source. Its records are kept."""
         await self._transport.delete(path("sources", name))
 
-    async def list(self) -> list[_wire.Source]:
+    async def list(self) -> builtins.list[_wire.Source]:
         """All sources, by name."""
         return await self._transport.list("sources")

@@ -1,5 +1,6 @@
 """Push subscriptions."""
 
+import builtins
 from datetime import timedelta
 from typing import Any, Unpack
 from urllib.parse import quote
@@ -89,6 +90,6 @@ class AsyncSubscriptions:
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
 
-    async def list(self, *, state: _wire.SubscriptionState | None = None) -> list[_wire.Subscription]:
+    async def list(self, *, state: _wire.SubscriptionState | None = None) -> builtins.list[_wire.Subscription]:
         """The subscriptions that the caller may describe, by name. With `state`, only those in that state."""
         return await self._transport.list("subscriptions", state=state)

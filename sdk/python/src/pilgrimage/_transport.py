@@ -1,5 +1,6 @@
 """Requests with retries and failover."""
 
+import builtins
 import logging
 import math
 import random
@@ -139,7 +140,7 @@ class Transport:
             if error.outcome == "refused":
                 raise
 
-    async def list(self, collection: str, **query: str | None) -> list[Any]:
+    async def list(self, collection: str, **query: str | None) -> builtins.list[Any]:
         """The items of all pages. A page can be empty although more follow."""
         items, token = [], None
         while True:

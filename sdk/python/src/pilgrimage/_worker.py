@@ -30,7 +30,6 @@ from ._locks import (
 from ._outcomes import Outcome, Retry, Snooze, is_failure, outcome_of
 from ._places import MAX_ACQUIRES, Acquire, Places
 from ._records import Message, decode_message, to_json
-from ._stacks import log_error
 from ._standby import Standby
 from ._threads import PerProcess, Threads, finish, in_thread
 from ._time import Duration, duration_text, seconds
@@ -291,7 +290,7 @@ class Worker:
         try:
             outcome = None if error is None else outcome_of(error)
             if error is not None and is_failure(error):
-                log_error(error, "attempt %d failed for %s/%d at offset %d", message.attempt, message.topic, message.partition, message.offset)
+                log.error("attempt %d failed for %s/%d at offset %d", message.attempt, message.topic, message.partition, message.offset, exc_info=error)
         finally:
             with self._mutex:
                 self._locks.handled(message.token, outcome)
