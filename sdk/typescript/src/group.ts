@@ -22,6 +22,11 @@ export interface Transaction {
 /** The output at which a transaction is committed before its page ends: half of what a node accepts. */
 const TRANSACTION_BYTES = 5 * 1024 * 1024;
 
+/** Without a `limit`, pages are large while the handler is quick. One that takes too long is cut short, and committed. */
+const SMALL_PAGE = 100;
+const LARGE_PAGE = 1000;
+const COMMIT_INTERVAL = 1000;
+
 /** The positions after the first `count` records of a page. */
 function positionsAfter(page: wire.Polled, count: number): wire.GroupPosition[] {
   if (count === page.records.length) return page.next;
@@ -55,10 +60,12 @@ export class Group {
   async consume<T = unknown>(handler: (record: StoredRecord<T>) => unknown, options: ConsumeOptions = {}): Promise<void> {
     onlyOptions(options, CONSUME_OPTIONS);
     await this.#run(handler, options, async (member, page, handler, signal) => {
+      const [adapts, began] = [options.limit === undefined, performance.now()];
       let count = 0;
       try {
         for (const record of page.records) {
           if (signal.aborted || member.expelled) break;
+          if (adapts && count >= SMALL_PAGE && performance.now() - began >= COMMIT_INTERVAL) break;
           const stored = deserialise<T>(record.topic, record);
           await inTraceOf(stored, () => handler(stored));
           count++;
@@ -66,6 +73,7 @@ export class Group {
       } finally {
         member.finished = positionsAfter(page, count);
       }
+      if (adapts && count > 0) member.limit = ((performance.now() - began) / count) * LARGE_PAGE < COMMIT_INTERVAL ? LARGE_PAGE : SMALL_PAGE;
     });
   }
 

@@ -16,7 +16,7 @@ export interface ConsumeOptions {
   sessionTimeout?: Duration | undefined;
   /** A name under which a restarted member gets its partitions back. */
   instance?: string | undefined;
-  /** The most records between two commits. Default: 100. */
+  /** The most records between two commits. Default: 100, or up to 1,000 while the handler of `consume` takes under a second for them. */
   limit?: number | undefined;
   /** Returns Avro and Protobuf records as JSON. */
   decode?: boolean | undefined;
@@ -33,12 +33,12 @@ export class Member {
   finished: wire.GroupPosition[] = [];
   /** Whether a heartbeat has found that others have the records of the last poll. */
   expelled = false;
+  /** Replaces the option `limit` in the next polls. */
+  limit: number | undefined;
   readonly #path: string;
   readonly #session: number;
   /** Short enough to fail over from a node that hangs before the session expires. */
   readonly #timeout: number;
-  /** Replaces the option `limit` once the output of a page has been too much for one transaction. */
-  #limit: number | undefined;
   // An id of our own makes the first poll safe to retry.
   #identity = { member: randomId(8), generation: 0 };
 
@@ -62,7 +62,7 @@ export class Member {
       commit: this.finished,
       start: startText(start),
       instance,
-      limit: this.#limit ?? limit,
+      limit: this.limit ?? limit,
       session_timeout: `${this.#session}ms`,
     };
     const poll = (wait: number) => {
@@ -117,7 +117,7 @@ export class Member {
       await this.transport.send("POST", "/v1/transactions", { body, hasRecords: true, query: { encode }, headers: { "idempotency-key": randomId() } });
     } catch (error) {
       // An unknown outcome is safe too: of two transactions with the same input, the coordinator refuses the later.
-      if (hasCode(error, "too_large") && inputs > 1) this.#limit = Math.floor(inputs / 2);
+      if (hasCode(error, "too_large") && inputs > 1) this.limit = Math.floor(inputs / 2);
       else if (!this.#recover(error)) await this.transport.survive(error, this.options.signal);
     }
   }

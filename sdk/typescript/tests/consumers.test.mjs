@@ -24,6 +24,31 @@ for (const refusal of [undefined, 400, 503]) {
   });
 }
 
+describe("the pages of a group", () => {
+  stopNodesAfterwards();
+
+  test("grow for a quick handler unless it has a limit, and a slow one is committed early", async (t) => {
+    const { url } = await start(["--partitions", "1"]);
+    await fill(new Client(url), "paged", range(1500));
+    let clock = 0;
+    t.mock.method(performance, "now", () => clock);
+    for (const [limit, expected] of [
+      [undefined, [[undefined], [1000, 100], [1000, 1100], [100, 1250], [1000, 1350]]],
+      [700, [[700], [700, 700], [700, 1400]]],
+    ]) {
+      const [stop, seen, polls] = [new AbortController(), [], []];
+      const fetch = intercepting(({ path, body }, forward) => (path.endsWith("/poll") && polls.push([body.limit, ...body.commit.map(({ offset }) => offset)]), forward()));
+      const handler = ({ value }) => {
+        seen.push(value);
+        if (value === 1249) clock += 1000;
+        if (value === 1499) stop.abort();
+      };
+      await new Client(url, { fetch }).group(`paged-${limit}`, "paged").consume(handler, { limit, signal: stop.signal });
+      assert.deepEqual([seen, polls], [range(1500), expected]);
+    }
+  });
+});
+
 // These tests mostly wait for locks and sessions.
 describe("queues and groups", { concurrency: 4 }, () => {
   let node, client;
