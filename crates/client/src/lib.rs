@@ -407,7 +407,7 @@ impl Call<'_> {
             None => self,
             Some(key) => self
                 .repeatable(true)
-                .with(|request| request.header(v1::HEADER_IDEMPOTENCY_KEY, key)),
+                .with(|request| request.header(v1::HEADER_IDEMPOTENCY_KEY, key.as_bytes())),
         }
     }
 

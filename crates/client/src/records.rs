@@ -158,7 +158,7 @@ impl Client {
                     request = request.query(&[("timestamp", time.0)]);
                 }
                 if let Some(content_type) = &publish.content_type {
-                    request = request.header(CONTENT_TYPE, content_type);
+                    request = request.header(CONTENT_TYPE, content_type.as_bytes());
                 }
                 for (name, value) in headers {
                     request = request.header(name, value);
@@ -341,7 +341,7 @@ pub(super) fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue
     let full = format!("{HEADER_PREFIX}{name}");
     let full = HeaderName::try_from(full)
         .map_err(|_| invalid("not a name that an HTTP header can carry"))?;
-    let value = HeaderValue::from_str(value)
+    let value = HeaderValue::from_bytes(value.as_bytes())
         .map_err(|_| invalid("not a value that an HTTP header can carry"))?;
     Ok((full, value))
 }

@@ -105,7 +105,7 @@ impl Direct {
         };
         let place = uri.path_and_query().map_or("/", |path| path.as_str());
         let location = format!("{}{place}", url.trim_end_matches('/'));
-        match HeaderValue::try_from(location) {
+        match HeaderValue::try_from(location.into_bytes()) {
             Ok(location) => Err(Elsewhere::There(location, epoch)),
             // An address that no header can carry is no better place.
             Err(_) => Ok(Self),

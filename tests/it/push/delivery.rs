@@ -27,7 +27,7 @@ async fn a_delivery_is_the_signed_value_with_the_record_in_its_headers() {
     // A name, so that the resolver takes part.
     let url = receiver.url.replace("127.0.0.1", "ada:p%40ss@localhost") + "/orders?token=1";
     let settings =
-        json!({"url": url, "start": "latest", "concurrency": 1, "headers": {"X-Team": "a"}});
+        json!({"url": url, "start": "latest", "concurrency": 1, "headers": {"X-Team": "é"}});
     let created = caller
         .subscribe("orders", &receiver, settings)
         .await
@@ -60,7 +60,7 @@ async fn a_delivery_is_the_signed_value_with_the_record_in_its_headers() {
         (0, "pilgrimage-key", "k%201%C3%A9"),
         (0, "pilgrimage-attempt", "1"),
         (0, "pilgrimage-header-trace", "t"),
-        (0, "x-team", "a"),
+        (0, "x-team", "é"),
         (0, "authorization", "Basic YWRhOnBAc3M="),
         (1, "content-type", "text/plain; charset=utf-8"),
         (1, "pilgrimage-key", "a%0D%0Ax-forged:%201"),

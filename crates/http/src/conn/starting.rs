@@ -196,7 +196,7 @@ fn parse(head: &str) -> Option<Request<()>> {
     let mut words = lines.next()?.split(' ');
     let mut request = Request::builder().method(words.next()?).uri(words.next()?);
     for (name, value) in lines.map_while(|line| line.split_once(':')) {
-        request = request.header(name, value.trim());
+        request = request.header(name, value.trim().as_bytes());
     }
     request.body(()).ok()
 }

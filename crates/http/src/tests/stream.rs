@@ -139,7 +139,8 @@ async fn lines_under_a_key_keep_their_order_also_where_nobody_sent_one_before() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bad_line_is_named_and_the_lines_acknowledged_before_it_are_kept() {
     let node = Node::start().await;
-    let mut body = "{\"value\":1}\n".repeat(1500);
+    // A group has at most 1,000 lines, and ends earlier where the body pauses.
+    let mut body = "{\"value\":1}\n".repeat(2000);
     body.push_str("{\"value\":}\n{\"value\":2}\n");
     let refused = node.post("/v1/topics/t/records", NDJSON, &body).await;
     assert_eq!(refused.problem(), "invalid_body");
@@ -147,7 +148,7 @@ async fn a_bad_line_is_named_and_the_lines_acknowledged_before_it_are_kept() {
     // All of it sent again would double what is kept.
     assert_eq!(
         (&problem["line"], &problem["outcome"]),
-        (&1501.into(), &"unknown".into())
+        (&2001.into(), &"unknown".into())
     );
     assert_eq!(
         problem["detail"],

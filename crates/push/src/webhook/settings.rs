@@ -267,12 +267,13 @@ pub(crate) fn extra_headers(given: &BTreeMap<String, Secret>) -> Result<HeaderMa
                 format!("header {name} is set by the delivery"),
             ));
         }
-        let mut value = HeaderValue::from_str(value.expose().trim()).map_err(|_| {
-            invalid(
-                "headers",
-                format!("the value of header {name} has control characters"),
-            )
-        })?;
+        let mut value =
+            HeaderValue::from_bytes(value.expose().trim().as_bytes()).map_err(|_| {
+                invalid(
+                    "headers",
+                    format!("the value of header {name} has control characters"),
+                )
+            })?;
         value.set_sensitive(true);
         headers.append(name, value);
     }
