@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypedDict, Unpack
+from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple, TypedDict, Unpack
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
@@ -93,6 +93,15 @@ class Change:
     patch: Patch
 
 
+type Entry = Line | Note
+type Person = User | Admin
+type Positive = Annotated[int, pydantic.Field(gt=0)]
+type Json = dict[str, Json] | list[Json] | str | int | float | bool | None
+type Tree[Leaf] = list[Tree[Leaf]] | Leaf
+type Table[Value, Key] = dict[Key, Value]
+type Unknown = Hidden[int]  # noqa: F821
+
+
 @pytest.fixture
 def app():
     app = Tasks(Client("http://localhost"))
@@ -140,6 +149,15 @@ KEPT = [
     (User | Admin, Admin(userId=ID, level=1)),
     (list[User | Admin], [User(userId=ID), Admin(userId=ID, level=1)]),
     (tuple[bytes, User], (b"\xff\xfe", User(userId=ID))),
+    (Entry, Note(1)),
+    (Entry | None, Note(1)),
+    (Person, Admin(userId=ID, level=1)),
+    (Positive, 1),
+    (Json, {"a": [1, {"b": None}]}),
+    (pydantic.JsonValue, {"a": [1, {"b": None}]}),
+    (Tree[UUID], [ID, [[ID]]]),
+    (Table[date, int], {1: date(2027, 1, 2)}),
+    (Unknown, [1]),
     ("list[UUID]", [ID]),
     ("Hidden", "text"),
     (object, [1]),
@@ -168,7 +186,21 @@ def test_an_annotation_chooses_the_type(app, hint, value, arrives):
     assert (seen, type(seen[0])) == ([arrives], type(arrives))
 
 
+def test_an_unpacked_keyword_with_a_hidden_type_takes_plain_json(app):
+    class Options(TypedDict):
+        id: UUID
+        items: Hidden[int]  # noqa: F821
+
+    @app.task
+    def kinds(**options: Unpack[Options]) -> list[str]:
+        return [type(value).__name__ for value in options.values()]
+
+    assert kinds.submit(id=ID, items=[1]).result(wait=1) == ["UUID", "list"]
+
+
 REFUSED = [
+    (Positive, -1, "greater than 0"),
+    (Json, {"a": [ID]}, "UUID would arrive as str"),
     (..., ID, "UUID would arrive as str; annotate"),
     (..., {"a": [Decimal(1)]}, "Decimal would arrive as str; annotate"),
     (..., (1, 2), "tuple would arrive as list"),

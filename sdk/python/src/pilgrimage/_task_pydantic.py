@@ -7,6 +7,7 @@ from dataclasses import fields, is_dataclass
 from typing import Any
 
 from ._records import to_json
+from ._task_aliases import without_aliases
 
 Unset = dict[str, list[str]]
 """The fields that models were not given, by the path of each model, such as `rows.0.address`."""
@@ -24,7 +25,7 @@ def _mentions_pydantic(hint: object) -> bool:
 
 def adapter_of(hint: object) -> Any:
     """The `TypeAdapter` of an annotation that needs one, or else `None`."""
-    if not _mentions_pydantic(hint) or (pydantic := sys.modules.get("pydantic")) is None:
+    if (pydantic := sys.modules.get("pydantic")) is None or not _mentions_pydantic(without_aliases(hint)):
         return None
     try:
         # Bytes beside a model were encoded by msgspec.

@@ -18,6 +18,7 @@ import msgspec
 
 from ._job_spawns import Spawn
 from ._records import TOMBSTONE
+from ._task_aliases import Recursion, without_aliases
 from ._task_pydantic import (
     Unset,
     adapter_of,
@@ -51,6 +52,8 @@ def _to_builtin(value: Any) -> object:
 
 
 def _from_builtin(kind: Any, value: Any) -> object:
+    if isinstance(kind, Recursion):
+        return _convert(value, kind.hint)
     if (adapter := adapter_of(kind)) is not None:
         return load(adapter, value)
     # For any other class, msgspec reports that the value is no instance of it.
@@ -130,7 +133,9 @@ def _without_spawn(hint: Any) -> Any:
 
 class _Hint:
     def __init__(self, type: Any, advice: str) -> None:
-        self.type, self.advice, self._adapter = type, advice, adapter_of(type)
+        self.advice, self._adapter = advice, adapter_of(type)
+        # Pydantic knows aliases.
+        self.type = without_aliases(type) if self._adapter is None else type
 
     def convert(self, plain: object) -> Any:
         return _convert(plain, self.type) if self._adapter is None else load(self._adapter, plain)
@@ -154,9 +159,9 @@ class Values:
         scope = getattr(inspect.unwrap(self._function), "__globals__", {})
         try:
             hint = typing.get_type_hints(SimpleNamespace(__annotations__={"it": annotation}), scope, include_extras=True)["it"]
+            return _Hint(Any if hint is object else hint, "pass what the annotation names, or annotate the parameter with the value's type")
         except (NameError, AttributeError, TypeError, SyntaxError) as error:
             return _Hint(Any, f"its annotation cannot be evaluated ({error}), so import or define that type in the module, outside TYPE_CHECKING")
-        return _Hint(Any if hint is object else hint, "pass what the annotation names, or annotate the parameter with the value's type")
 
     @cached_property
     def _hints(self) -> dict[str, _Hint]:
@@ -177,7 +182,7 @@ class Values:
             raise TypeError("the task has no such parameter")
         hint = self._hints[self._rest]
         if typing.get_origin(hint.type) is typing.Unpack:
-            return _Hint(typing.get_type_hints(typing.get_args(hint.type)[0]).get(name, Any), hint.advice)
+            return self._resolve(typing.get_type_hints(typing.get_args(hint.type)[0], format=Format.FORWARDREF).get(name, Any))
         return hint
 
     def misfit(self, name: str, problem: object) -> str:
