@@ -93,6 +93,12 @@ def test_no_proxy_names_hosts_domains_and_ports(environment):
     assert [route.proxy for route in Access(nodes, None, None, None, None).routes.values()] == [None, None, None, ("proxy.test:80", {})]
 
 
+@pytest.mark.parametrize("exempt, is_direct", [("localhost, *", True), ("http://node.test", True), ("http://node.test:81", True), ("https://node.test", False)])
+def test_no_proxy_can_have_a_star_or_a_scheme(environment, exempt, is_direct):
+    environment(ALL_PROXY="proxy.test", NO_PROXY=exempt)
+    assert (Access(["http://node.test:81"], None, None, None, None).routes["http://node.test:81"].proxy is None) == is_direct
+
+
 def test_a_proxy_of_another_kind_is_refused_at_once(environment):
     environment(ALL_PROXY="socks5://user:secret@127.0.0.1:1")
     with pytest.raises(ValueError, match="set https_proxy, or add the node to no_proxy") as raised:
@@ -168,6 +174,40 @@ def test_a_lookup_has_all_headers_of_a_record(node, client, calls, name):
     client.topics.create(name, cleanup="compact")
     client.publish(name, 1, key="k", headers=headers)
     assert calls(node.url, lambda reader: reader.lookup(name, "k")).headers == headers
+
+
+@pytest.mark.parametrize("key", ["/docs/a%20b", " a ", "é", b"\xff"])
+def test_a_lookup_has_the_key_of_its_record(client, name, key):
+    client.topics.create(name, cleanup="compact")
+    client.publish(name, 1, key=key)
+    assert client.lookup(name, key).key == key
+
+
+def test_a_header_that_only_looks_binary_stays_text(client, name):
+    client.publish(name, 1, headers=(headers := {"a;base64": "base64:-_8", "b;base64": "base64:é", "c;base64": "base64:AQ"}))
+    assert [record.headers for record in client.read(name)] == [headers]
+
+
+def test_a_fork_waits_for_the_import_of_aiohttp(node, name):
+    program = """
+import warnings
+warnings.simplefilter("ignore", DeprecationWarning)
+importing = threading.Event()
+class Slow:
+    def find_spec(module, *_):
+        if module == "aiohttp.client":
+            importing.set()
+            time.sleep(0.5)
+sys.meta_path.insert(0, Slow)
+threading.Thread(target=AsyncClient, args=[url]).start()
+importing.wait()
+if not os.fork():
+    signal.alarm(20)
+    AsyncClient(url)
+    os._exit(0)
+assert os.wait()[1] == 0
+"""
+    assert run(program, node.url, name).stderr == ""
 
 
 def test_no_request_is_logged_and_an_open_client_ends_in_silence(node, client, name):

@@ -86,14 +86,22 @@ export function keyOf({ key, key_base64 }: Pick<wire.Record, "key" | "key_base64
   return key_base64 == null ? (key ?? undefined) : Uint8Array.fromBase64(key_base64);
 }
 
+function headerOf(name: string, text: string): [string, HeaderValue] {
+  if (!name.endsWith(";base64") || !text.startsWith("base64:")) return [name, text];
+  try {
+    return [name.slice(0, -7), Uint8Array.fromBase64(text.slice(7), { lastChunkHandling: "strict" })];
+  } catch {
+    // A node stores it as text if it is not base64.
+    return [name, text];
+  }
+}
+
 /** Converts a record of a response that was requested with `EXACT_VALUES`. */
 export function deserialise<T>(topic: string, record: wire.Record): StoredRecord<T> {
   const { partition, offset, timestamp, value_base64 } = record;
   let value = record.value;
   if (value === undefined) value = Uint8Array.fromBase64(value_base64 ?? "");
   else if (value === null && value_base64 == null) value = TOMBSTONE;
-  const rawHeaders = (record.headers ?? []).map(([name, text]): [string, HeaderValue] =>
-    name.endsWith(";base64") && text.startsWith("base64:") ? [name.slice(0, -7), Uint8Array.fromBase64(text.slice(7))] : [name, text],
-  );
+  const rawHeaders = (record.headers ?? []).map(([name, text]) => headerOf(name, text));
   return { topic, partition, offset, timestamp, key: keyOf(record), value: value as T, headers: Object.fromEntries(rawHeaders), rawHeaders };
 }

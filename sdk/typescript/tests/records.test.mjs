@@ -41,6 +41,12 @@ describe("records, topics and errors", () => {
     assert.deepEqual(await client.lookup("parts", bytes, { partition: 1 }), value);
   });
 
+  test("a header that only looks binary stays text", async () => {
+    const headers = { "a;base64": "base64:-_8", "b;base64": "base64:é", "c;base64": "base64:AQ" };
+    await client.publish("looks", 1, { headers });
+    assert.deepEqual((await collect(client.read("looks"))).map((record) => record.headers), [headers]);
+  });
+
   test("arguments that would be lost or changed are refused", async () => {
     const circular = {};
     circular.self = circular;

@@ -57,7 +57,9 @@ def _route(node: str) -> Route:
     # A proxy from the environment cannot reach a local node.
     proxies = {} if is_local(node) else getproxies()
     setting = proxies.get(url.scheme) or proxies.get("all")
-    if not setting or proxy_bypass(url.netloc) or proxy_bypass(url.hostname or ""):
+    # urllib knows neither a star among other entries nor an entry with a scheme.
+    is_exempt = {"*", f"{url.scheme}://{url.netloc}", f"{url.scheme}://{url.hostname}"} & {entry.strip() for entry in proxies.get("no", "").split(",")}
+    if not setting or is_exempt or proxy_bypass(url.netloc) or proxy_bypass(url.hostname or ""):
         return Route(url, None)
     proxy = urlsplit(setting if "://" in setting else f"http://{setting}")
     if proxy.scheme != "http":

@@ -1,7 +1,9 @@
 """The asyncio client."""
 
 import builtins
+import os
 import ssl
+import threading
 from collections.abc import AsyncIterator, Sequence
 from datetime import timedelta
 from typing import Self, Unpack
@@ -27,6 +29,11 @@ from ._writes import publish
 
 # Importing aiohttp takes longer than importing all the rest, and a blocking program needs none of it.
 lazy from ._async_http import AsyncHttp
+
+# A child that is forked in the middle of that import could never finish it.
+_importing = threading.RLock()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_importing.acquire, after_in_parent=_importing.release, after_in_child=_importing.release)
 
 
 def _topic_body(settings: _wire.TopicPatch) -> dict[str, object]:
@@ -135,7 +142,8 @@ class AsyncClient(AsyncRecordCalls):
         share: bool | None = None,
     ) -> None:
         cluster = cluster_of(urls, timeout, retry_for, compress, share)
-        self._http = AsyncHttp(BlockingHttp(Access(cluster.urls, token, user, password, tls)))
+        with _importing:
+            self._http = AsyncHttp(BlockingHttp(Access(cluster.urls, token, user, password, tls)))
         super().__init__(Transport(cluster, self._http, Lifetime(close_timeout)))
         self._producers = Producers(self._transport.blocking())
         self.topics = AsyncTopics(self._transport)

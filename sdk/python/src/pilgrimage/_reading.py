@@ -92,6 +92,5 @@ async def lookup(transport: Transport, topic: str, key: str | bytes, partition: 
         for name, text in response.header_pairs
         if name.startswith(("pilgrimage-header-", "ce-"))
     ]
-    stored_key = _text_or_bytes(unquote_to_bytes(response.headers["pilgrimage-key"])) if "pilgrimage-key" in response.headers else key
     found, offset, timestamp = (int(response.headers[f"pilgrimage-{name}"]) for name in ("partition", "offset", "timestamp"))
-    return Record(topic, found, offset, timestamp, stored_key, value, headers)
+    return Record(topic, found, offset, timestamp, key if isinstance(key, str) else _text_or_bytes(bytes(key)), value, headers)

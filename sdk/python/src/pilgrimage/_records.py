@@ -6,6 +6,7 @@ import re
 from base64 import b64decode, b64encode
 from binascii import b2a_base64
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from decimal import Decimal
@@ -202,7 +203,9 @@ def _encode_header(name: str, value: str | bytes) -> list[str]:
 
 def _decode_header(name: str, value: str) -> tuple[str, str | bytes]:
     if name.endswith(";base64") and value.startswith("base64:"):
-        return name.removesuffix(";base64"), b64decode(value.removeprefix("base64:"))
+        # A node stores it as text if it is not Base64.
+        with suppress(ValueError):
+            return name.removesuffix(";base64"), b64decode(value.removeprefix("base64:"), validate=True)
     return name, value
 
 
