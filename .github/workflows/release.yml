@@ -171,6 +171,12 @@ jobs:
         with:
           ref: ${{ needs.version.outputs.tag }}
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - name: Build the clients
         run: |
           tools=$(.ci/install-tools sdk/python/tests)
