@@ -18,7 +18,7 @@ def without_aliases(hint: Any, enclosing: tuple[tuple[object, Recursion], ...] =
     origin, parts = get_origin(hint), get_args(hint)
     if not isinstance(alias := origin or hint, TypeAliasType):
         expanded = tuple(without_aliases(part, enclosing) for part in parts)
-        return hint if expanded == parts else origin[expanded]  # type: ignore[index]
+        return hint if expanded == parts else origin[expanded]
     for outer, recursion in enclosing:
         if outer == hint:
             return recursion
