@@ -168,6 +168,18 @@ async fn a_bad_line_is_named_and_the_lines_acknowledged_before_it_are_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_value_with_the_private_key_of_serde_json_is_written_and_read() {
+    let node = Node::start().await;
+    let value = r#"{"a":{"$serde_json::private::RawValue":"["}}"#;
+    let line = format!("{{\"value\":{value}}}\n");
+    let written = node.post("/v1/topics/t/records", NDJSON, &line).await;
+    assert_eq!(written.json()["acknowledged"], 1);
+    let page = node.get("/v1/topics/t/records").await;
+    let page: pilgrimage_api::v1::RecordPage = serde_json::from_slice(&page.body).unwrap();
+    assert_eq!(page.records[0].value.as_ref().unwrap().get(), value);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lines_are_acknowledged_while_the_body_still_comes() {
     let node = Node::start().await;
     let mut stream = BufReader::new(node.connect().await);
