@@ -59,8 +59,8 @@ function write(value: unknown, isOutput: boolean, depth: number): string {
 
 /** As `JSON.parse`, but an integer that a number cannot hold exactly becomes a bigint. */
 export function parse(text: string): unknown {
-  // Only a whole integer counts, and not the digits of a fraction or of an id in quotes.
-  if (!/(?:^|[:,[\s])-?\d{16,}(?![\d.eE])/.test(text)) return JSON.parse(text);
+  // Only a whole integer counts, and not the digits of a fraction or of an id in quotes. One pattern for both would search more slowly.
+  if (!/^-?\d{16}/.test(text) && !/[:,[\s]-?\d{16,}(?![\d.eE])/.test(text)) return JSON.parse(text);
   // Such integers are quoted behind a random marker, which no string in the text can have anticipated.
   const marker = randomId();
   const tokens = /\\.|"|-?\d[\d.eE+-]*/g;
