@@ -26,6 +26,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--nodes", type=positive, nargs="+", choices=[1, 3], default=[1, 3])
     parser.add_argument("--partitions", type=positive, nargs="+", default=[12])
     parser.add_argument("--codecs", nargs="+", choices=CODECS, default=CODECS)
+    parser.add_argument("--durability", choices=["fsync", "replicated"], default="fsync", help="of Pilgrimage's topics; replicated does not flush, like Kafka")
     parser.add_argument("--fetch-as-stored", action="store_true", help="start the nodes with --kafka-fetch-as-stored")
     parser.add_argument("--restarts", type=positive, default=2, help="the rounds of start and kill")
     parser.add_argument("--warmup", type=float, default=30, help="seconds for one Kafka broker; three get twice as long, and Pilgrimage a quarter")

@@ -173,9 +173,9 @@ class Kafka(Servers):
 
 
 class Pilgrimage(Servers):
-    def __init__(self, size: int, build: str, *flags: str) -> None:
+    def __init__(self, size: int, build: str, *flags: str, durability: str = "fsync") -> None:
         super().__init__(build, size)
-        self.build, self.flags = build, flags
+        self.build, self.flags, self.durability = build, flags, durability
 
     def launch(self) -> None:
         def node(address: str, *flags: str) -> Node:
@@ -184,6 +184,13 @@ class Pilgrimage(Servers):
         # The others need the first node's secret.
         first = node(self.addresses[0])
         self.start_together([first])
+        self.call = first.call
         self.start_together([node(address, *first.join_flags()) for address in self.addresses[1:]])
         first.wait_for_voters(self.size)
         self.data = [it.directory / "data" for it in self.processes]
+
+    def create(self, topic: str, partitions: int, settings: Mapping[str, object]) -> None:
+        super().create(topic, partitions, settings)
+        # Kafka's protocol has no such setting.
+        if self.durability != "fsync":
+            self.call("PATCH", f"/v1/topics/{topic}", {"durability": self.durability})

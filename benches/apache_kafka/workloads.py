@@ -81,7 +81,7 @@ class Comparison:
     def __init__(self, args: argparse.Namespace, nodes: int, client: Client, turns: list[dict[str, Any]]) -> None:
         self.args, self.nodes, self.client, self.turns = args, nodes, client, turns
         kafka, flags = Kafka(nodes), ["--kafka-fetch-as-stored"] if args.fetch_as_stored else []
-        self.sides = [Side(name, Pilgrimage(nodes, build, *flags), {}) for name, build in zip(("pilgrimage", "baseline"), args.builds, strict=False)]
+        self.sides = [Side(name, Pilgrimage(nodes, build, *flags, durability=args.durability), {}) for name, build in zip(("pilgrimage", "baseline"), args.builds, strict=False)]
         self.sides += [Side(name, kafka, PEERS[name]) for name in args.beside]
         # One side for each cluster, for the workloads that do not depend on flushing.
         self.clusters = [side for side in self.sides if side.name != "kafka-flush" or "kafka" not in args.beside]
