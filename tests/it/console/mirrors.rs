@@ -37,7 +37,7 @@ async fn a_mirror_shows_its_origin_and_offers_no_write_until_its_move() {
     moved.expect(200);
     browser.open("about:blank").await;
     browser.open(&page).await;
-    browser.find(".toolbar button", Some("Produce")).await;
+    browser.find(".toolbar button", Some("Publish")).await;
     let notice = "return document.querySelector('.mirror') !== null";
     assert_eq!(browser.run(notice).await, false);
     browser.click(".tabs a", Some("Settings")).await;
