@@ -9,7 +9,7 @@ use clap::builder::StyledStr;
 const GROUPS: [(&str, &str); 4] = [
     (
         "Message commands",
-        "produce consume trace get topic schema source schedule",
+        "publish consume trace get topic schema source schedule",
     ),
     (
         "Consumer commands",

@@ -71,7 +71,7 @@ enum Command {
     Consume(Box<consume::ConsumeArgs>),
     Status(brokers::StatusArgs),
     Topic(topics::TopicArgs),
-    Produce(Box<produce::ProduceArgs>),
+    Publish(Box<produce::ProduceArgs>),
     Get(get::GetArgs),
     Trace(trace::TraceArgs),
     Group(groups::GroupArgs),
@@ -107,6 +107,8 @@ enum Command {
     Log(log::LogArgs),
     Bench(Box<bench::BenchArgs>),
     Completions(completions::CompletionsArgs),
+    /// Another name for `publish`.
+    Produce(Box<produce::ProduceArgs>),
     Send(brokers::SendArgs),
 }
 
@@ -130,7 +132,9 @@ impl Cli {
             Command::Consume(args) => consume::run(*args, &target, output).await,
             Command::Status(args) => brokers::status(args, &target, output).await,
             Command::Topic(args) => topics::run(args, &target, output).await,
-            Command::Produce(args) => produce::run(*args, &target, output).await,
+            Command::Publish(args) | Command::Produce(args) => {
+                produce::run(*args, &target, output).await
+            }
             Command::Get(args) => get::run(args, &target, output).await,
             Command::Trace(args) => trace::run(args, &target, output).await,
             Command::Group(args) => groups::run(args, &target, output).await,
@@ -258,6 +262,10 @@ mod tests {
             "consume --topic t",
             "consume --topic t --group g --follow",
             "consume --group g --queue -n 5",
+            "consume --queue q",
+            "publish orders a --delay 5m",
+            "queue create q",
+            "subscription set s --rate 10/s",
             "consume --group g --instance worker-1",
             "get prices -7 --partition 0 --decode",
             "trace orders --key order-4711 -n 5 --partition 0 --before 9",
@@ -377,7 +385,7 @@ mod tests {
             "group reset g",
             "trace orders --key k --before 9",
             "trace orders --offset 9",
-            "trace orders --partition 0",
+            "trace orders/0",
             "trace orders --key k --partition 0 --offset 9",
             "queue set",
             "queue set q --urgent t --no-urgent",

@@ -21,7 +21,7 @@ pub(crate) struct StopArgs {
     id: BrokerId,
 }
 
-/// Send one message through a broker on this machine. New scripts should use `produce`.
+/// Send one message through a broker on this machine. New scripts should use `publish`.
 #[derive(Debug, Args)]
 pub(crate) struct SendArgs {
     /// The broker's id.
@@ -231,7 +231,7 @@ pub(crate) async fn consume(
         }
         let hint = crate::commands::consume::topic_hint(id.as_str());
         let hint = match &failure.hint {
-            Some(other) => format!("{other}; {hint}"),
+            Some(other) => format!("{hint}; if it is a broker, {other}"),
             None => hint,
         };
         failure.hint(hint)

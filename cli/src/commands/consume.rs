@@ -18,21 +18,21 @@ use crate::output::Output;
 use crate::output::printer::{Printer, RecordFormat};
 
 const AFTER_HELP: &str = "\
-Three forms:
+Four forms:
+  pilgrimage consume --topic TOPIC  the topic's records, starting at --from. Stores no position: the
+                                    same command returns the same records again.
+  pilgrimage consume --queue QUEUE  the messages of a queue; printed ones are accepted. At least once.
+  pilgrimage consume --group GROUP --topic TOPIC
+                                    as a member of a consumer group, which shares the topic's
+                                    partitions; printed records are committed. At least once.
   pilgrimage consume BROKER_ID      the next message, from a position that the broker stores: each
                                     call advances it once the message is printed. --topic and --group
                                     select the position, and --wait sets how long to wait.
-  pilgrimage consume --topic TOPIC  the topic's records, starting at --from. Stores no position: the
-                                    same command returns the same records again.
-  pilgrimage consume --group GROUP --topic TOPIC
-                                    as a member of a consumer group, which shares the topic's
-                                    partitions; printed records are committed. With --queue, message
-                                    by message from the queue of that name. Both are at least once.
 
-`--format raw` writes each value and a line feed, byte for byte what `produce --format raw` was given.
+`--format raw` writes each value and a line feed, byte for byte what `publish --format raw` was given.
 `--format text` escapes control characters on a terminal, and shows a tombstone as (tombstone).
 
-`--format ndjson` writes one line per record, from which `pilgrimage produce --format ndjson` stores
+`--format ndjson` writes one line per record, from which `pilgrimage publish --format ndjson` stores
 the same value. It adds two fields where \"value\" alone is not enough:
   \"format\":\"json\"   the value is a JSON string or a JSON null, not text or a tombstone
   \"value_verbatim\"  the exact text of a JSON value that has line breaks or white space around it";
@@ -47,16 +47,16 @@ pub(crate) struct ConsumeArgs {
     /// The topic. With --group, may be repeated or be a pattern such as 'orders.*'.
     #[arg(long, short, value_parser = input::topic_or_pattern)]
     topic: Vec<String>,
-    /// The consumer group; with --queue, the queue; with BROKER_ID, the name of the stored position.
+    /// The consumer group; with BROKER_ID, the name of the stored position.
     #[arg(long, short)]
     group: Option<String>,
     /// Static member name in --group. After a restart the member gets its partitions back; they are held
     /// for up to 45 seconds.
     #[arg(long, requires = "group", conflicts_with_all = ["id", "queue"])]
     instance: Option<String>,
-    /// Take messages from the queue that --group names, and accept them.
-    #[arg(long, requires = "group", conflicts_with = "id")]
-    queue: bool,
+    /// Take messages from this queue, and accept them. Without a name, --group names the queue.
+    #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "", requires_if("", "group"), conflicts_with = "id")]
+    queue: Option<String>,
     /// How long to wait for a message (with BROKER_ID).
     #[arg(long, value_name = "DURATION", requires = "id", value_parser = input::span)]
     wait: Option<Duration>,
@@ -75,7 +75,7 @@ pub(crate) struct ConsumeArgs {
     partition: Option<u32>,
     /// Replica to read: the leader's, or the contacted node's if it is in sync. The latter saves a hop, and
     /// may briefly lack the newest records.
-    #[arg(long, conflicts_with_all = ["id", "group"], ignore_case = true, value_parser = ["leader", "local"])]
+    #[arg(long, conflicts_with_all = ["id", "group", "queue"], ignore_case = true, value_parser = ["leader", "local"])]
     replica: Option<String>,
     /// Keep reading new records until interrupted. Starts at the end unless --from is given.
     #[arg(long, short, conflicts_with = "id")]
@@ -99,7 +99,7 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, conflicts_with = "id")]
     decode: bool,
     /// Also shows the copies that a redrive has appended for one queue or subscription.
-    #[arg(long, conflicts_with_all = ["id", "group"])]
+    #[arg(long, conflicts_with_all = ["id", "group", "queue"])]
     redriven: bool,
 }
 
@@ -139,11 +139,13 @@ pub(crate) async fn run(args: ConsumeArgs, target: &Target, output: Output) -> R
             "--follow cannot write one JSON document: use --format ndjson with --follow",
         ));
     }
-    if let Some(group) = &args.group {
-        return share(group, &args, target, format).await;
+    match (&args.group, args.queue.as_ref().filter(|it| !it.is_empty())) {
+        (Some(name), None) | (None, Some(name)) => return share(name, &args, target, format).await,
+        (Some(_), Some(_)) => return Err(Failure::usage("name either a --group or a --queue")),
+        (None, None) => {}
     }
     let Some(topic) = input::one_topic(&args.topic)? else {
-        return Err(Failure::usage("name a BROKER_ID, a --topic or a --group"));
+        return Err(Failure::usage("name a --topic, a --queue or a --group"));
     };
     let start = args.from.clone().unwrap_or(if args.follow {
         Start::Latest
@@ -213,11 +215,13 @@ async fn share(
         args.filter_key.is_some() || !args.filter_header.is_empty() || !args.filter_json.is_empty();
     if args.partition.is_some() || filters {
         return Err(Failure::usage(
-            "--partition and --filter-* cannot be used with --group: members read all assigned records",
+            "--partition and --filter-* cannot be used with --group or --queue: consumers read all assigned records",
         ));
     }
     let start = match &args.from {
-        Some(from @ (Start::Earliest | Start::Latest | Start::Timestamp(_))) if !args.queue => {
+        Some(from @ (Start::Earliest | Start::Latest | Start::Timestamp(_)))
+            if args.queue.is_none() =>
+        {
             Some(from.to_string())
         }
         None => None,
@@ -232,7 +236,7 @@ async fn share(
     crate::commands::groups::share(
         &format.client(target, args.decode)?,
         group,
-        args.queue,
+        args.queue.is_some(),
         PollRequest {
             instance: args.instance.clone(),
             start,

@@ -10,7 +10,7 @@ pub(crate) struct FairnessArgs {
     /// Let keys take turns, so that the backlog of one delays no other. Either limit implies it.
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     pub(crate) fair: Option<bool>,
-    /// Maximum messages of one key in flight. Default: 0, which means no limit.
+    /// Maximum running messages of one key. Default: 0, which means no limit.
     #[arg(long, value_name = "N")]
     pub(crate) key_concurrency: Option<u32>,
     /// Maximum deliveries of one key in a period of up to an hour: 100/1m, 10/s. Default: none.
@@ -39,5 +39,5 @@ pub(crate) fn table(keys: &[KeyBacklog]) -> String {
         let limit = it.limit.as_ref().map(output::word).unwrap_or_default();
         vec![key, it.waiting.to_string(), it.in_flight.to_string(), limit]
     });
-    output::table(&["KEY", "WAITING>", "IN FLIGHT>", "LIMIT"], rows.collect())
+    output::table(&["KEY", "WAITING>", "RUNNING>", "LIMIT"], rows.collect())
 }

@@ -406,7 +406,7 @@ impl<'a> Progress<'a> {
             Some(match self.is_queue {
                 true => {
                     let queue = self.client.queue(self.group).await.ok()?;
-                    format!(", {} ready", queue.counts.ready)
+                    format!(", {} waiting", queue.counts.ready)
                 }
                 false => format!(", lag {}", self.client.group(self.group).await.ok()?.lag),
             })
@@ -432,7 +432,7 @@ async fn topics_of(client: &Client, group: &GroupName) -> Result<Vec<String>, Fa
     let topics: BTreeSet<String> = known.into_iter().map(|at| at.topic).collect();
     match topics.is_empty() {
         true => Err(Failure::usage(format!(
-            "group {group} has no offsets yet: give a --topic, or use --queue to read a queue"
+            "group {group} has no offsets yet: give a --topic, or use --queue {group} to read a queue"
         ))),
         false => Ok(topics.into_iter().collect()),
     }

@@ -1,13 +1,14 @@
 //! The actions on single messages and dead letters that `queue` and `subscription` share.
 
-use clap::Subcommand;
-use pilgrimage::api::v1::{DeadLetterId, DelayedMessage, RedriveRequest};
-use pilgrimage::client::{ClientError, Messages};
-use pilgrimage::types::{GroupName, Offset, Partition, TopicName};
+use clap::{Args, Subcommand};
+use pilgrimage::api::v1::{ConsumerKind, DelayedMessage, RedriveRequest};
+use pilgrimage::client::{Client, ClientError, Messages};
+use pilgrimage::types::GroupName;
 use serde_json::json;
 
-use crate::commands::fairness;
+use crate::commands::{addresses, fairness};
 use crate::failure::Failure;
+use crate::input::address::{Address, Letter};
 use crate::output::{self, Output};
 
 #[derive(Debug, Subcommand)]
@@ -28,52 +29,58 @@ pub(crate) enum MessageAction {
         #[arg(long)]
         key: Option<String>,
     },
-    /// Cancel a waiting or delayed message. Its record stays in the topic.
+    /// Cancel a waiting, delayed or retrying message. Its record stays in the topic.
     Cancel {
         /// The name of the queue or subscription.
         name: GroupName,
-        /// The message, as `delayed` shows it.
-        #[arg(value_name = "TOPIC/PARTITION:OFFSET", value_parser = message)]
-        message: (TopicName, Partition, Offset),
+        /// The message: TOPIC/PARTITION:OFFSET, or its job's id.
+        message: Address,
     },
     /// Discard dead letters, so that they are no longer listed or redriven.
     Discard {
         /// The name of the queue or subscription.
         name: GroupName,
-        /// The dead letters, as `dead-letters` shows them under LETTER.
-        #[arg(value_name = "PARTITION:OFFSET", value_parser = letter, required = true)]
-        letters: Vec<DeadLetterId>,
+        /// The dead messages: TOPIC/PARTITION:OFFSET, a job's id, or what `dead-letters` shows under LETTER.
+        #[arg(value_name = "MESSAGE", required = true)]
+        letters: Vec<Letter>,
     },
 }
 
-pub(crate) fn letter(text: &str) -> Result<DeadLetterId, String> {
-    let parsed = text.split_once(':').and_then(|(partition, offset)| {
-        Some(DeadLetterId::new(
-            partition.parse().ok()?,
-            offset.parse().ok()?,
-        ))
-    });
-    parsed.ok_or_else(|| "expected PARTITION:OFFSET, such as 0:42".into())
+/// The options of `redrive`.
+#[derive(Debug, Args)]
+pub(crate) struct RedriveArgs {
+    /// The name of the queue or subscription.
+    name: GroupName,
+    /// Redrive only these messages: TOPIC/PARTITION:OFFSET, or a job's id.
+    #[arg(value_name = "MESSAGE", conflicts_with = "limit")]
+    messages: Vec<Letter>,
+    /// Maximum number of dead letters. Default: 1000.
+    #[arg(long, short = 'n')]
+    limit: Option<usize>,
+    /// Redrive only this dead letter, as `dead-letters` shows it under LETTER; may be repeated.
+    #[arg(
+        long = "letter",
+        value_name = "PARTITION:OFFSET",
+        conflicts_with = "limit"
+    )]
+    letters: Vec<Letter>,
 }
 
-pub(crate) fn message(text: &str) -> Result<(TopicName, Partition, Offset), String> {
-    let parsed = text.split_once('/').and_then(|(topic, rest)| {
-        let at = letter(rest).ok()?;
-        Some((
-            topic.parse().ok()?,
-            Partition(at.partition),
-            Offset(at.offset),
-        ))
-    });
-    parsed.ok_or_else(|| "expected TOPIC/PARTITION:OFFSET, such as mails/0:42".into())
+fn open(client: &Client, kind: ConsumerKind, name: &GroupName) -> Messages {
+    match kind {
+        ConsumerKind::Subscription => client.subscription_messages(name),
+        _ => client.queue_messages(name),
+    }
 }
 
-/// Runs an action on the queue or subscription that `open` finds by its name.
+/// Runs an action on a queue or a subscription.
 pub(crate) async fn run(
     action: MessageAction,
-    open: impl FnOnce(&GroupName) -> Messages,
+    client: &Client,
+    kind: ConsumerKind,
     output: Output,
 ) -> Result<(), Failure> {
+    let open = |name: &GroupName| open(client, kind, name);
     match action {
         MessageAction::Keys { name } => {
             let found = open(&name).keys().await?;
@@ -93,14 +100,17 @@ pub(crate) async fn run(
             output.many(&found.messages, || table(&found.messages))
         }
         MessageAction::Cancel { name, message } => {
-            let (topic, partition, offset) = message;
-            open(&name).cancel(&topic, partition, offset).await?;
-            let cancelled = format!("{topic}/{partition}:{offset}");
+            addresses::verify(client, &message).await?;
+            open(&name)
+                .cancel(&message.topic, message.partition, message.offset)
+                .await?;
+            let cancelled = message.to_string();
             output.one(&json!({"cancelled": cancelled}), || {
                 format!("message {cancelled} cancelled")
             })
         }
         MessageAction::Discard { name, letters } => {
+            let letters = addresses::letters(client, kind, &name, letters).await?;
             let done = open(&name).discard(&letters).await?;
             output.one(&done, || {
                 format!("{} dead letters discarded", done.discarded)
@@ -111,19 +121,22 @@ pub(crate) async fn run(
 
 /// Redrives the chosen letters, or else up to `limit` of all. The node warns if letters remain.
 pub(crate) async fn redrive(
-    messages: &Messages,
-    letters: &[DeadLetterId],
-    limit: Option<usize>,
+    args: RedriveArgs,
+    client: &Client,
+    kind: ConsumerKind,
     failure: impl Fn(ClientError) -> Failure,
     output: Output,
 ) -> Result<(), Failure> {
+    let messages = open(client, kind, &args.name);
+    let chosen = [args.messages, args.letters].concat();
+    let letters = addresses::letters(client, kind, &args.name, chosen).await?;
     let summary = |count: usize| format!("{count} dead letters redriven");
     if letters.is_empty() {
-        let request = RedriveRequest { max: limit };
+        let request = RedriveRequest { max: args.limit };
         let done = messages.redrive_pending(&request).await.map_err(failure)?;
         return output.one(&done, || summary(done.redriven));
     }
-    let done = messages.redrive(letters).await.map_err(failure)?;
+    let done = messages.redrive(&letters).await.map_err(failure)?;
     output.one(&done, || summary(done.redriven))
 }
 

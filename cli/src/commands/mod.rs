@@ -1,6 +1,7 @@
 //! The commands. What they share is in `connection`, `input`, `output` and `failure`, which import none of them.
 
 pub(crate) mod acls;
+mod addresses;
 pub(crate) mod api_keys;
 pub(crate) mod autoscaler;
 pub(crate) mod backup;

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use pilgrimage::api::v1::{
-    self, Acknowledged, DeadLetterId, DryRunAction, GroupOffset, Queue, QueueList, QueuePatch,
+    self, Acknowledged, ConsumerKind, DryRunAction, GroupOffset, Queue, QueueList, QueuePatch,
     QueueReport, QueueSummary, Release, Snooze,
 };
 use pilgrimage::types::{GroupName, TopicName};
@@ -11,13 +11,13 @@ use serde::Serialize;
 
 use crate::commands::fairness::{self, FairnessArgs};
 use crate::commands::groups::{ResetArgs, moved};
-use crate::commands::messages::{self, MessageAction};
+use crate::commands::messages::{self, MessageAction, RedriveArgs};
 use crate::commands::previews::Change;
 use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::output::{self, Output, millis};
 
-/// Pause, resume, describe, configure and delete queues; show and redrive dead letters.
+/// Create, describe, pause and delete queues; show and redrive dead letters.
 #[derive(Debug, Args)]
 pub(crate) struct QueueArgs {
     #[command(subcommand)]
@@ -34,6 +34,7 @@ enum Action {
         queue: GroupName,
     },
     /// Create a queue, or change its settings.
+    #[command(alias = "create")]
     Set {
         /// The queue's name.
         queue: GroupName,
@@ -56,7 +57,7 @@ enum Action {
         /// The queue's name.
         queue: GroupName,
     },
-    /// Release a message that is in flight, for another delivery.
+    /// Release a running message, for another delivery.
     Release {
         /// The queue's name.
         queue: GroupName,
@@ -69,7 +70,7 @@ enum Action {
         #[arg(long)]
         reason: Option<String>,
     },
-    /// Put off a message that is in flight, without spending a delivery.
+    /// Put off a running message, without spending a delivery.
     Snooze {
         /// The queue's name.
         queue: GroupName,
@@ -94,19 +95,10 @@ enum Action {
         key: Option<String>,
     },
     /// Send dead letters back to their source topics, for this queue only.
-    Redrive {
-        /// The queue's name.
-        queue: GroupName,
-        /// Maximum number of dead letters.
-        #[arg(long, short = 'n')]
-        limit: Option<usize>,
-        /// Redrive only this dead letter, as `dead-letters` shows it under LETTER; may be repeated.
-        #[arg(long = "letter", value_name = "PARTITION:OFFSET", value_parser = messages::letter, conflicts_with = "limit")]
-        letters: Vec<DeadLetterId>,
-    },
+    Redrive(RedriveArgs),
     #[command(flatten)]
     Message(MessageAction),
-    /// Move a queue to another position. The tokens of in-flight messages become invalid.
+    /// Move a queue to another position. The tokens of running messages become invalid.
     Reset {
         /// The queue's name.
         queue: GroupName,
@@ -157,7 +149,7 @@ struct Settings {
     latest_per_key: Option<bool>,
     #[command(flatten)]
     fairness: FairnessArgs,
-    /// Maximum messages in flight, across all partitions and workers. Default: 0, which means no limit.
+    /// Maximum running messages, across all partitions and workers. Default: 0, which means no limit.
     #[arg(long, value_name = "N")]
     concurrency: Option<u32>,
     /// Maximum deliveries of the whole queue in a period of up to an hour: 100/1m, 10/s. Default: none.
@@ -172,7 +164,7 @@ struct Settings {
     /// Dead-letter topic; an empty string means none.
     #[arg(long, value_name = "TOPIC")]
     dead_letter: Option<String>,
-    /// Maximum in-flight messages per partition.
+    /// Maximum running messages per partition.
     #[arg(long)]
     max_in_flight: Option<u32>,
     /// Whether retention and compaction keep unacknowledged messages and pending dead letters.
@@ -305,15 +297,10 @@ pub(crate) async fn run(args: QueueArgs, target: &Target, output: Output) -> Res
             output.many(&letters, || list_letters(&letters, &offsets))
         }
         Action::Message(action) => {
-            messages::run(action, |queue| client.queue_messages(queue), output).await
+            messages::run(action, &client, ConsumerKind::Queue, output).await
         }
-        Action::Redrive {
-            queue,
-            limit,
-            letters,
-        } => {
-            let of_queue = client.queue_messages(&queue);
-            messages::redrive(&of_queue, &letters, limit, Failure::from, output).await
+        Action::Redrive(args) => {
+            messages::redrive(args, &client, ConsumerKind::Queue, Failure::from, output).await
         }
         Action::Reset { queue, reset } => {
             let result = client.reset_queue(&queue, &reset.request()).await?;
@@ -386,7 +373,7 @@ fn list_letters(letters: &[v1::Record], redriven: &[GroupOffset]) -> String {
     output::table(
         &[
             "TIME",
-            "FROM",
+            "MESSAGE",
             "DELIVERIES>",
             "REDRIVEN",
             "LETTER",
@@ -410,7 +397,7 @@ fn list(queues: &[QueueSummary]) -> String {
             .collect()
     });
     output::table(
-        &["NAME", "READY>", "IN FLIGHT>", "DELAYED>", "DEAD>", "STATE"],
+        &["NAME", "WAITING>", "RUNNING>", "DELAYED>", "DEAD>", "STATE"],
         rows.collect(),
     )
 }
@@ -515,7 +502,7 @@ fn describe(queue: &Queue, report: Option<&QueueReport>) -> String {
             }
             .into(),
         ),
-        ("Ready", counts.ready.to_string()),
+        ("Waiting", counts.ready.to_string()),
     ]);
     fields.extend(queue.ready_by_priority.map(|it| {
         let (critical, high, normal, low) = (it.critical, it.high, it.normal, it.low);
@@ -523,7 +510,7 @@ fn describe(queue: &Queue, report: Option<&QueueReport>) -> String {
         ("By priority", ready)
     }));
     fields.extend([
-        ("In flight", counts.in_flight.to_string()),
+        ("Running", counts.in_flight.to_string()),
         ("Delayed", counts.delayed.to_string()),
         ("Dead", counts.dead.to_string()),
         ("Expired", counts.expired.to_string()),
@@ -559,8 +546,8 @@ fn describe(queue: &Queue, report: Option<&QueueReport>) -> String {
         "TOPIC",
         "PARTITION>",
         "ACKED TO>",
-        "READY>",
-        "IN FLIGHT>",
+        "WAITING>",
+        "RUNNING>",
         "DELAYED>",
         "DEAD>",
     ];

@@ -10,8 +10,10 @@ use pilgrimage::client::TraceOptions;
 use pilgrimage::types::{Offset, Partition, TopicName};
 use pilgrimage_core::record::{TASK, task_name};
 
+use crate::commands::addresses;
 use crate::connection::target::Target;
 use crate::failure::Failure;
+use crate::input::address::Address;
 use crate::input::key::key_bytes;
 use crate::output::printer::shown;
 use crate::output::{self, Output};
@@ -22,15 +24,11 @@ const VALUE_CHARS: usize = 80;
 /// Show the state of a key's records, or of one record, in every group, queue and subscription.
 #[derive(Debug, Args)]
 pub(crate) struct TraceArgs {
-    /// The topic.
-    topic: TopicName,
+    /// The topic, with --key. Or one message: TOPIC/PARTITION:OFFSET, or its job's id.
+    #[arg(value_name = "TOPIC|MESSAGE", value_parser = subject)]
+    subject: Subject,
     /// The key.
-    #[arg(
-        long,
-        short,
-        allow_negative_numbers = true,
-        required_unless_present = "offset"
-    )]
+    #[arg(long, short, allow_negative_numbers = true)]
     key: Option<OsString>,
     /// KEY is in base64, as `consume` shows binary keys.
     #[arg(long)]
@@ -52,35 +50,83 @@ pub(crate) struct TraceArgs {
     all: bool,
 }
 
+#[derive(Debug, Clone)]
+enum Subject {
+    Topic(TopicName),
+    Message(Address),
+}
+
+fn subject(text: &str) -> Result<Subject, String> {
+    match text.contains(['/', ':']) {
+        true => Ok(Subject::Message(text.parse()?)),
+        false => text
+            .parse::<TopicName>()
+            .map(Subject::Topic)
+            .map_err(|error| error.to_string()),
+    }
+}
+
+impl TraceArgs {
+    /// The topic, and the message unless a key is traced.
+    fn chosen(&self) -> Result<(TopicName, Option<Address>), Failure> {
+        match (self.subject.clone(), self.partition, self.offset) {
+            (Subject::Message(at), None, None) if self.key.is_none() => {
+                Ok((at.topic.clone(), Some(at)))
+            }
+            (Subject::Topic(topic), Some(partition), Some(offset)) => {
+                let at = Address {
+                    topic: topic.clone(),
+                    partition: Partition(partition),
+                    offset: Offset(offset),
+                    timestamp: None,
+                };
+                Ok((topic, Some(at)))
+            }
+            (Subject::Topic(topic), ..) if self.key.is_some() => Ok((topic, None)),
+            _ => Err(Failure::usage(
+                "name either a topic with --key, or one message, such as mails/0:42",
+            )),
+        }
+    }
+}
+
 /// Runs `trace`.
 pub(crate) async fn run(args: TraceArgs, target: &Target, output: Output) -> Result<(), Failure> {
-    let partition = args.partition.map(Partition);
+    let (topic, message) = args.chosen()?;
     let folds = output == Output::Table && !args.all;
-    let trace = if let Some((partition, offset)) = partition.zip(args.offset.map(Offset)) {
+    let trace = if let Some(at) = &message {
         let client = target.client()?;
-        match folds {
+        let trace = match folds {
             true => {
                 client
-                    .trace_record_folded(&args.topic, partition, offset)
+                    .trace_record_folded(&topic, at.partition, at.offset)
                     .await?
             }
-            false => client.trace_record(&args.topic, partition, offset).await?,
+            false => client.trace_record(&topic, at.partition, at.offset).await?,
+        };
+        if trace
+            .records
+            .iter()
+            .any(|it| !at.matches(it.record.timestamp))
+        {
+            return Err(addresses::other_record(at));
         }
+        trace
     } else {
         let mut options = TraceOptions::default();
         options.limit = Some(args.limit);
-        options.partition = partition;
+        options.partition = args.partition.map(Partition);
         options.fold = folds;
         options.before = args.before.map(Offset);
         let key = key_bytes(&args.key.unwrap_or_default(), args.base64)?;
-        target.client()?.trace(&args.topic, key, options).await?
+        target.client()?.trace(&topic, key, options).await?
     };
     for warning in &trace.warnings {
         output::warn(&shown(warning.as_bytes()));
     }
     output.one(&trace, || {
-        let mut parts = Vec::from_iter(trace.records.iter().map(|it| story(&args.topic, it)));
-        if args.offset.is_none() {
+        let mut parts = Vec::from_iter(trace.records.iter().map(|it| story(&topic, it)));
+        if message.is_none() {
             if parts.is_empty() {
                 parts.push("no record with this key was found".into());
             }
@@ -117,7 +163,7 @@ fn story(
     let (mut consumers, mut rows) = (Vec::from_iter(consumers), Vec::new());
     consumers.sort_by_key(|it| matches!(it.state, MessageState::Excluded | MessageState::Skipped));
     for consumer in consumers {
-        let (kind, state) = (output::word(&consumer.kind), output::word(&consumer.state));
+        let (kind, state) = (output::word(&consumer.kind), output::state(consumer.state));
         rows.push(vec![kind, consumer.name.clone(), state, details(consumer)]);
         let attempts = consumer.attempts.iter();
         rows.extend(

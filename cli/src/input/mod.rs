@@ -1,5 +1,6 @@
 //! What people write on the command line: spans of time, sizes, pairs.
 
+pub(crate) mod address;
 pub(crate) mod json_filter;
 pub(crate) mod key;
 pub(crate) mod prompt;

@@ -6,6 +6,7 @@ pub(crate) mod printer;
 use std::io::Write;
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
+use pilgrimage::api::v1::MessageState;
 use serde::Serialize;
 
 use crate::failure::Failure;
@@ -150,6 +151,15 @@ pub(crate) fn list(names: &[String]) -> String {
 pub(crate) fn word<T: Serialize>(variant: &T) -> String {
     let value = serde_json::to_value(variant).unwrap_or_default();
     value.as_str().unwrap_or_default().to_owned()
+}
+
+/// A message's state as people read it. JSON keeps the spelling of the API.
+pub(crate) fn state(state: MessageState) -> String {
+    match state {
+        MessageState::NotReached => "waiting".into(),
+        MessageState::InFlight => "running".into(),
+        other => word(&other),
+    }
 }
 
 /// A number of bytes as people read it.

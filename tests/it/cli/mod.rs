@@ -1,5 +1,6 @@
 //! What people type, and what they get: output, exit code, and what is left behind.
 
+mod addresses;
 mod apply;
 mod auth;
 mod bench;

@@ -116,7 +116,7 @@ async fn a_queue_hands_out_counts_and_takes_back_on_the_command_line() {
     let counts = || shell.run(&["queue", "describe", "w", "-o", "json"]).json();
     assert_eq!(counts()["counts"]["ready"], 1);
     let nothing = ["consume", "--queue", "--group", "w", "-n", "1"];
-    assert_eq!(shell.run(&nothing).err, "w: 1 records read, 0 ready\n");
+    assert_eq!(shell.run(&nothing).err, "w: 1 records read, 0 waiting\n");
     shell.run(&["queue", "reset", "w", "--to", "2"]).ok();
     assert_eq!(shell.run(&read).text(), "c");
     assert_eq!(counts()["counts"]["ready"], 0);

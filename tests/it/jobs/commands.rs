@@ -632,7 +632,7 @@ async fn the_exit_code_of_a_job_command_is_the_state_of_its_job() {
     })
     .await;
     let row = |id: &JobId| list.lines().find(|it| it.starts_with(&id.to_string()));
-    assert!(row(&running).unwrap().contains("in_flight"), "{list}");
+    assert!(row(&running).unwrap().contains(" running "), "{list}");
     assert!(row(&failing).unwrap().ends_with("out of paper"), "{list}");
     let get = format!("job get ai {running} --wait 10ms");
     assert_eq!(shell.line(&get).code, Some(9));
@@ -647,7 +647,8 @@ async fn the_exit_code_of_a_job_command_is_the_state_of_its_job() {
     );
     for (line, code, says) in [
         ("job get ai ai:0:999:1", 3, "has no job"),
-        ("job get ai ai/0:1", 2, "TOPIC:PARTITION:OFFSET:TIMESTAMP"),
+        ("job get ai ai/0:999", 3, "there is no record ai/0:999"),
+        ("job get ai 0:1", 2, "or a job's id"),
         ("job submit ai {x --format json", 2, "VALUE is not JSON"),
         ("job submit ai x --topic b", 4, "does not consume topic b"),
     ] {

@@ -19,9 +19,11 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use self::tables::{describe, escaped, one_line, state, text};
+use crate::commands::addresses::job_id;
 use crate::connection::target::Target;
 use crate::failure::{Exit, Failure, NEEDED_VERSION};
 use crate::input;
+use crate::input::address::Address;
 use crate::output::{self, Output};
 
 const EXIT_CODES: &str = "\
@@ -46,8 +48,8 @@ enum Action {
     Get {
         /// The queue's name.
         queue: GroupName,
-        /// The job's id, as `submit` prints it.
-        id: JobId,
+        /// The job's id, as `submit` prints it, or TOPIC/PARTITION:OFFSET.
+        id: Address,
         /// Wait until the job has ended, or at most this long: 30s, 5m.
         #[arg(long, short, value_name = "DURATION", value_parser = input::span)]
         wait: Option<Option<Duration>>,
@@ -67,22 +69,22 @@ enum Action {
     Children {
         /// The queue's name.
         queue: GroupName,
-        /// The parent's id, as `submit` prints it.
-        id: JobId,
+        /// The parent's id, as `submit` prints it, or TOPIC/PARTITION:OFFSET.
+        id: Address,
     },
     /// Submit a dead or cancelled job again, and print the new job's id. The exit code is 4 in any other state.
     Retry {
         /// The queue's name.
         queue: GroupName,
-        /// The job's id, as `submit` prints it.
-        id: JobId,
+        /// The job's id, as `submit` prints it, or TOPIC/PARTITION:OFFSET.
+        id: Address,
     },
     /// Cancel a job, even a running one. The exit code is 4 if it has ended in another way.
     Cancel {
         /// The queue's name.
         queue: GroupName,
-        /// The job's id, as `submit` prints it.
-        id: JobId,
+        /// The job's id, as `submit` prints it, or TOPIC/PARTITION:OFFSET.
+        id: Address,
     },
 }
 
@@ -166,7 +168,7 @@ pub(crate) async fn run(args: JobArgs, target: &Target, output: Output) -> Resul
         } => {
             // Scripts take the last line for the result.
             let details = details || std::io::stdout().is_terminal();
-            let jobs = client.jobs(&queue);
+            let (jobs, id) = (client.jobs(&queue), job_id(&client, id).await?);
             // A wait would take a wrong address for a failover, and retry it for a minute.
             let mut job = get(&jobs, &id).await?;
             if follow {
@@ -180,12 +182,17 @@ pub(crate) async fn run(args: JobArgs, target: &Target, output: Output) -> Resul
             end_with(&job, String::new())
         }
         Action::List(args) => list::run(&client, args, output).await,
-        Action::Children { queue, id } => list::children(&client.jobs(&queue), &id, output).await,
+        Action::Children { queue, id } => {
+            let id = job_id(&client, id).await?;
+            list::children(&client.jobs(&queue), &id, output).await
+        }
         Action::Retry { queue, id } => {
+            let id = job_id(&client, id).await?;
             let job = client.jobs(&queue).retry(&id).await?;
             output.one(&job, || job.id.to_string())
         }
         Action::Cancel { queue, id } => {
+            let id = job_id(&client, id).await?;
             let job = client.jobs(&queue).cancel(&id).await?;
             if job.state != MessageState::Cancelled {
                 let why = format!("job {id} has already ended: it is {}", state(&job));

@@ -10,7 +10,7 @@ use crate::output::printer::{escape, shown};
 const CELL_CHARS: usize = 60;
 
 pub(super) fn state(job: &Job) -> String {
-    output::word(&job.state)
+    output::state(job.state)
 }
 
 fn safe(text: &str) -> String {

@@ -1,4 +1,4 @@
-//! `produce`: values from arguments, lines, JSON, CSV or a file into a topic.
+//! `publish`: values from arguments, lines, JSON, CSV or a file into a topic.
 
 mod csv;
 mod encoded;
@@ -23,6 +23,7 @@ use pilgrimage::api::v1::{ProduceRequest, TopicSchema, VersionId};
 use pilgrimage::client::{Acks, Client, ClientOptions, ProduceOptions};
 use pilgrimage::record::Codec;
 use pilgrimage::types::{Code, TopicName};
+use pilgrimage_core::record::DELIVER_AFTER;
 use pilgrimage_core::text_file::Decoder;
 use pilgrimage_core::types::limits;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
@@ -99,6 +100,9 @@ pub(crate) struct ProduceArgs {
     /// Header of every record; may be repeated.
     #[arg(long = "header", short = 'H', value_name = "NAME=VALUE", value_parser = input::pair)]
     headers: Vec<(String, String)>,
+    /// Queues and subscriptions deliver each record only after this time: 30s, 5m.
+    #[arg(long, value_name = "DURATION", value_parser = input::span_ms)]
+    delay: Option<u64>,
     /// Write to this partition; with --format ndjson, only records that name none.
     #[arg(long, short)]
     partition: Option<u32>,
@@ -172,8 +176,16 @@ const LINE_BYTES_MAX: usize = limits::RECORD_BYTES_MAX as usize + limits::KEY_BY
 /// Longest JSON value or NDJSON line: escapes make a value up to six times as long.
 const JSON_BYTES_MAX: usize = 6 * LINE_BYTES_MAX;
 
-/// Runs `produce`.
-pub(crate) async fn run(args: ProduceArgs, target: &Target, output: Output) -> Result<(), Failure> {
+/// Runs `publish`.
+pub(crate) async fn run(
+    mut args: ProduceArgs,
+    target: &Target,
+    output: Output,
+) -> Result<(), Failure> {
+    let delay = args
+        .delay
+        .map(|ms| (DELIVER_AFTER.to_owned(), format!("{ms}ms")));
+    args.headers.extend(delay);
     check_options(&args)?;
     let patient = ClientOptions {
         attempts: ATTEMPTS,

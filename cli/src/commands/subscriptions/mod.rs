@@ -5,22 +5,25 @@ mod tables;
 
 use clap::{Args, Subcommand, ValueEnum};
 use pilgrimage::api::v1::{
-    AttemptQuery, DeadLetterId, DeliveryAttempt, DryRunAction, RotateSecretRequest, Subscription,
-    SubscriptionState,
+    AttemptQuery, ConsumerKind, DeliveryAttempt, DryRunAction, RotateSecretRequest, Subscription,
+    SubscriptionPatch, SubscriptionState,
 };
 use pilgrimage::client::{Client, ClientError};
-use pilgrimage::types::{Code, GroupName, Offset, Partition, TopicName};
+use pilgrimage::types::{Code, GroupName, TopicName};
 use pilgrimage_core::types::limits;
 use serde_json::json;
 
-use crate::commands::messages::{self, MessageAction};
+use crate::commands::addresses;
+use crate::commands::messages::{self, MessageAction, RedriveArgs};
 use crate::commands::previews::Change;
 use crate::connection::target::Target;
 use crate::failure::Failure;
+use crate::input::address::Address;
 use crate::output::{self, Output};
 use settings::{Settings, given_secret};
 
 const CHANGE_HINT: &str = "`pilgrimage subscription set` changes an existing subscription";
+const SET_HINT: &str = "--endpoint sets the URL that receives the records, and `pilgrimage subscription describe` shows the settings";
 const URL_HINT: &str = "`pilgrimage subscription set NAME --endpoint URL` sets the URL that receives the records. \
     A node behind a proxy that hides its responses can be named with PILGRIMAGE_URL";
 
@@ -110,9 +113,9 @@ enum Action {
     Attempts {
         /// The subscription's name.
         name: GroupName,
-        /// Only the attempts of this record.
-        #[arg(long, value_name = "TOPIC/PARTITION:OFFSET")]
-        message: Option<String>,
+        /// Only the attempts of this message: TOPIC/PARTITION:OFFSET, or its job's id.
+        #[arg(long)]
+        message: Option<Address>,
         /// Only the failed attempts.
         #[arg(long)]
         failed: bool,
@@ -127,9 +130,8 @@ enum Action {
     Resend {
         /// The subscription's name.
         name: GroupName,
-        /// The record, as `attempts` shows it.
-        #[arg(value_name = "TOPIC/PARTITION:OFFSET", value_parser = messages::message)]
-        message: (TopicName, Partition, Offset),
+        /// The message: TOPIC/PARTITION:OFFSET, or its job's id.
+        message: Address,
     },
     /// Send all records since a time again.
     Replay {
@@ -183,16 +185,7 @@ enum Action {
         key: Option<String>,
     },
     /// Append dead letters to their source topics, to be delivered again.
-    Redrive {
-        /// The subscription's name.
-        name: GroupName,
-        /// Maximum number of dead letters. Default: 1000.
-        #[arg(long, short = 'n')]
-        limit: Option<usize>,
-        /// Redrive only this dead letter, as `dead-letters` shows it under LETTER; may be repeated.
-        #[arg(long = "letter", value_name = "PARTITION:OFFSET", value_parser = messages::letter, conflicts_with = "limit")]
-        letters: Vec<DeadLetterId>,
-    },
+    Redrive(RedriveArgs),
     #[command(flatten)]
     Message(MessageAction),
     /// Delete a subscription. Its topics and dead letters are kept.
@@ -246,6 +239,11 @@ pub(crate) async fn run(
             let mut patch = settings.patch(endpoint, topics)?;
             patch.filter = patch.filter.or(no_filter.then(Default::default));
             patch.headers = patch.headers.or(no_headers.then(Default::default));
+            if patch == SubscriptionPatch::default() {
+                return Err(
+                    Failure::usage("no setting was given, so nothing would change").hint(SET_HINT),
+                );
+            }
             if dry_run {
                 return Change::new(DryRunAction::Put, "subscription", &name)
                     .with(&patch)?
@@ -299,13 +297,22 @@ pub(crate) async fn run(
             since,
             limit,
         } => {
+            if let Some(message) = &message {
+                addresses::verify(&client, message).await?;
+            }
+            let message = message.map(|it| it.to_string());
             let mut query = AttemptQuery::default();
             (query.message, query.failed, query.since) = (message, failed.then_some(true), since);
             attempts(&client, &name, query, limit, output).await
         }
         Action::Resend { name, message } => {
-            let (topic, partition, offset) = message;
-            let attempt = client.resend_to_subscription(&name, &topic, partition, offset);
+            addresses::verify(&client, &message).await?;
+            let attempt = client.resend_to_subscription(
+                &name,
+                &message.topic,
+                message.partition,
+                message.offset,
+            );
             print_attempt(attempt.await.map_err(failure)?, "delivery", output)
         }
         Action::Replay { name, since } => {
@@ -352,15 +359,10 @@ pub(crate) async fn run(
             output.many(&letters, || tables::dead_letters(&letters))
         }
         Action::Message(action) => {
-            messages::run(action, |name| client.subscription_messages(name), output).await
+            messages::run(action, &client, ConsumerKind::Subscription, output).await
         }
-        Action::Redrive {
-            name,
-            limit,
-            letters,
-        } => {
-            let of_subscription = client.subscription_messages(&name);
-            messages::redrive(&of_subscription, &letters, limit, failure, output).await
+        Action::Redrive(args) => {
+            messages::redrive(args, &client, ConsumerKind::Subscription, failure, output).await
         }
         Action::Delete { name, dry_run } => {
             if dry_run {

@@ -51,8 +51,8 @@ pub(super) struct Settings {
     /// Maximum requests in flight. Default: 16.
     #[arg(long, value_name = "N")]
     concurrency: Option<u32>,
-    /// Maximum requests per second. Default: 0, which means no limit.
-    #[arg(long, value_name = "N")]
+    /// Maximum requests per second: 10 or 10/s. Default: 0, which means no limit.
+    #[arg(long, alias = "rate", value_name = "N", value_parser = per_second)]
     rate_limit: Option<u32>,
     #[command(flatten)]
     fairness: FairnessArgs,
@@ -136,6 +136,17 @@ impl Settings {
             patch.headers = Some(headers(&self.headers)?);
         }
         Ok(patch)
+    }
+}
+
+/// Also takes the forms of a queue's `--rate` that mean the same here.
+fn per_second(text: &str) -> Result<u32, &'static str> {
+    match text {
+        "none" => Ok(0),
+        _ => text
+            .trim_end_matches("/s")
+            .parse()
+            .map_err(|_| "expected a number of requests per second, such as 10/s"),
     }
 }
 

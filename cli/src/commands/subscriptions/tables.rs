@@ -176,7 +176,7 @@ pub(super) fn attempts(attempts: &[DeliveryAttempt]) -> String {
     });
     let headings = [
         "TIME",
-        "FROM",
+        "MESSAGE",
         "RECORDS>",
         "ATTEMPT>",
         "DURATION>",
@@ -198,7 +198,7 @@ pub(super) fn dead_letters(letters: &[Record]) -> String {
         ]
     });
     output::table(
-        &["TIME", "FROM", "DELIVERIES>", "LETTER", "REASON", "KEY"],
+        &["TIME", "MESSAGE", "DELIVERIES>", "LETTER", "REASON", "KEY"],
         rows.collect(),
     )
 }
