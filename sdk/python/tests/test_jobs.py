@@ -60,6 +60,7 @@ def test_a_job_has_progress_and_a_result(client, name, work):
     jobs = client.jobs(name)
     id = jobs.submit(20, key=b"\xff", idempotency_key=name)
     assert jobs.submit(20, key=b"\xff", idempotency_key=name) == id
+    assert jobs.get(id).status == "waiting"
     assert (jobs.get(id, wait=0.05).state, jobs.get(f" {id}\n").ended) == ("not_reached", False)
 
     def handle(job):

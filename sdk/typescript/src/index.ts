@@ -7,7 +7,7 @@ export type { ConsumeOptions, Group, ProcessOptions, Transaction } from "./group
 export type { PlainJob, RunningJob, StopReason } from "./job_attempt.js";
 export type { ChildJob } from "./job_children.js";
 export type { JobEvent, JobStateEvent } from "./job_events.js";
-export type { JobInfo, JobState } from "./job_info.js";
+export type { JobInfo, JobState, JobStatus } from "./job_info.js";
 export type { JobOptions, Priority, UniqueName } from "./job_options.js";
 export type { CallOptions, JobCall, Spawn } from "./job_spawn.js";
 export type { JobHook, JobWorkOptions } from "./job_worker.js";

@@ -1,6 +1,6 @@
 // The outcomes of a job's children.
 
-import { errorOf, type JobInfo, jobInfo, type JobState } from "./job_info.js";
+import { errorOf, type JobInfo, jobInfo, type JobState, type JobStatus, withStatus } from "./job_info.js";
 import { PAGE_MAX } from "./messages.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
@@ -9,6 +9,7 @@ import type * as wire from "./wire.js";
 export interface ChildJob<Result = unknown, Input = unknown> {
   id: string;
   task: string | undefined;
+  readonly status: JobStatus;
   state: JobState;
   /** `undefined` if it has none, as when it is dead. */
   result: Result | undefined;
@@ -19,7 +20,7 @@ export interface ChildJob<Result = unknown, Input = unknown> {
 
 export function childOf(job: JobInfo): ChildJob {
   const { id, task, state, result, input } = job;
-  return { id, task, state, result, error: errorOf(job), input };
+  return withStatus({ id, task, state, result, error: errorOf(job), input });
 }
 
 /** In the order of the spawn. A page is read when the one before it is used up. */

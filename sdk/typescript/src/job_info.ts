@@ -4,7 +4,18 @@ import type { Priority } from "./job_options.js";
 import { keyOf, type Position } from "./records.js";
 import type * as wire from "./wire.js";
 
+/** A `JobStatus` as the HTTP API spells it. */
 export type JobState = wire.MessageState;
+
+/** A job's state, in the words of the command, the console and the manual. */
+export type JobStatus = Exclude<JobState, "not_reached" | "in_flight"> | "waiting" | "running";
+
+/** Adds `status`. It is not enumerable, so that a job's JSON has the fields of the HTTP API. */
+export function withStatus<Job extends { state: JobState }>(job: Job): Job & { readonly status: JobStatus } {
+  const { state } = job;
+  const value = state === "not_reached" ? "waiting" : state === "in_flight" ? "running" : state;
+  return Object.defineProperty(job, "status", { value, configurable: true }) as Job & { status: JobStatus };
+}
 
 /** The details of a job. Any of them may be missing. Times are milliseconds since the epoch. */
 interface JobDetails {
@@ -42,6 +53,8 @@ export interface JobInfo<Result = unknown, Progress = unknown> extends JobDetail
   id: string;
   /** Bytes only if it is not UTF-8. */
   key: string | Uint8Array | undefined;
+  /** Its state, such as `waiting`, `running`, `done` or `dead`. */
+  readonly status: JobStatus;
   state: JobState;
   /** Whether the state is final. */
   ended: boolean;
@@ -106,5 +119,5 @@ export function jobInfo<Result, Progress>(job: wire.Job, enumerable = false): Jo
   for (const [name, value] of Object.entries(details)) {
     if (value !== undefined) Object.defineProperty(info, name, { value, enumerable, writable: true, configurable: true });
   }
-  return info;
+  return withStatus(info);
 }

@@ -2,7 +2,7 @@
 
 import { NotFoundError, shareClasses } from "./errors.js";
 import type { ChildJob } from "./job_children.js";
-import { errorOf, type JobInfo, type JobState } from "./job_info.js";
+import { errorOf, type JobInfo, type JobState, type JobStatus } from "./job_info.js";
 import type { EventsUrlOptions, GetJobOptions, Jobs } from "./jobs.js";
 import { onlyOptions } from "./options.js";
 
@@ -12,6 +12,7 @@ export type JobStore = Pick<Jobs, "submit" | "submitMany" | "get" | "cancel" | "
 /** A job has no result to return. The stack trace of its last failure follows that of this error. */
 export class TaskError extends Error {
   override name = "TaskError";
+  readonly status: JobStatus;
   readonly state: JobState;
   /** The job's last error, or why a job that is done has no result. */
   readonly error: string | undefined;
@@ -21,7 +22,8 @@ export class TaskError extends Error {
     readonly job: JobInfo,
   ) {
     const error = errorOf(job);
-    super(`task ${task}: the job ${job.id} ${job.ended ? "is" : "has not ended, and is"} ${job.state}${error ? `: ${error}` : ""}`);
+    super(`task ${task}: the job ${job.id} ${job.ended ? "is" : "has not ended, and is"} ${job.status}${error ? `: ${error}` : ""}`);
+    this.status = job.status;
     this.state = job.state;
     this.error = error;
     if (job.stack) this.stack += `\nIn the worker: ${job.stack}`;

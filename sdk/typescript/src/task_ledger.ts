@@ -8,7 +8,7 @@ import { milliseconds } from "./time.js";
 /** What the ledger needs of a job. It keeps `job` up to date. */
 export interface Listed {
   queue: string;
-  job: JobInfo;
+  job: Omit<JobInfo, "status">;
   headers: Record<string, HeaderValue>;
 }
 

@@ -6,7 +6,7 @@ import { Execution, type JobSite } from "./job_attempt.js";
 import { submitInBulk } from "./job_bulk.js";
 import { type ChildJob, childOf } from "./job_children.js";
 import { type Conclusion, Handling, type HandlingHost, resultError } from "./job_handling.js";
-import { jobId, type JobInfo } from "./job_info.js";
+import { jobId, type JobInfo, withStatus } from "./job_info.js";
 import { type JobRoute, routeOf, withJobHeaders } from "./job_options.js";
 import { isSpawn } from "./job_spawn.js";
 import type { GetJobOptions } from "./jobs.js";
@@ -133,11 +133,11 @@ export class TestJobs {
       submit: async (value, options = {}) => {
         const route = routeOf(queue, options);
         const write = new Write(value, withJobHeaders(options, options.unique));
-        return this.#add(queue, route, [write.text], write.key)[0]!;
+        return this.#add(queue, route, [write.text.toString()], write.key)[0]!;
       },
       submitMany: async (values, options = {}) => {
         const route = routeOf(queue, options);
-        return submitInBulk(values, options, async ({ records, headers }) => this.#add(queue, route, records, headers["idempotency-key"]));
+        return submitInBulk(values, options, async ({ records, headers }) => this.#add(queue, route, records.map(String), headers["idempotency-key"]));
       },
       get,
       cancel: async (id) => {
@@ -173,7 +173,7 @@ export class TestJobs {
     const id = jobId(topic, position);
     const state = "deliver-after" in headers || "deliver-at" in headers ? "delayed" : "not_reached";
     const unset = { attempt: undefined, due: undefined, progress: undefined, result: undefined, lastError: undefined };
-    const job: JobInfo = { id, task: task.name, key, state, ended: false, submittedAt: position.timestamp, ...unset };
+    const job: Entry["job"] = { id, task: task.name, key, state, ended: false, submittedAt: position.timestamp, ...unset };
     if (priority !== "normal") job.priority = priority;
     if ("job-unique" in headers) job.unique = headers["job-unique"] as string;
     if ("job-parent" in headers) job.parent = headers["job-parent"] as string;
@@ -189,7 +189,7 @@ export class TestJobs {
     const textOf = ({ value, headers }: Spawned, more?: Spawned["headers"]) => {
       if ("job-unique" in headers || "job-parent" in headers) throw new Error("a spawned job has neither job-unique nor job-parent");
       if (!this.#registry.get(headers.task!)) throw new Error(`this app has no task ${headers.task}`);
-      const text = serialise(value, { key: job.key, headers: { ...headers, "job-parent": job.id, ...more } }, false, {});
+      const text = serialise(value, { key: job.key, headers: { ...headers, "job-parent": job.id, ...more } }, false, {}).toString();
       checkSize(route.topic, text);
       return text;
     };
@@ -219,12 +219,12 @@ export class TestJobs {
   }
 
   #info(entry: Entry, withInput = false): JobInfo {
-    return { ...entry.job, progress: entry.execution?.reported.at(-1), ...(withInput && { input: inputOf(entry) }) };
+    return withStatus({ ...entry.job, progress: entry.execution?.reported.at(-1), ...(withInput && { input: inputOf(entry) }) });
   }
 
   #followedInfo(entry: Entry, withInput = false): JobInfo {
     const last = this.#ledger.follow(entry);
-    return { ...this.#info(last, withInput), ...(last !== entry && { id: entry.job.id, successor: last.job.id }) };
+    return withStatus({ ...this.#info(last, withInput), ...(last !== entry && { id: entry.job.id, successor: last.job.id }) });
   }
 
   /** Code that waits for a result would otherwise wait in vain, because a test has no worker. */

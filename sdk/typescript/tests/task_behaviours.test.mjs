@@ -18,7 +18,7 @@ function behaviours(behaviour) {
     const values = [{ a: [1, null, "ü"] }, [], "text", "17", '{"a":1}', "", 0, 1e300, false];
     const handles = await Promise.all([...values, undefined].map((value) => echo.submit(value)));
     const handle = await facts.options({ key: "ada" }).options({ headers: { source: "web" } }).submit({ n: 1 });
-    await assert.rejects(handle.result(), (error) => error instanceof TaskPendingError && error.state === "not_reached");
+    await assert.rejects(handle.result(), (error) => error instanceof TaskPendingError && error.status === "waiting" && error.job.status === "waiting" && error.state === "not_reached");
     run();
     assert.deepEqual(await Promise.all(handles.map((each) => each.result(WAIT))), [...values, {}]);
     assert.deepEqual(await facts.handle(handle.id).result(WAIT), { task: "facts", key: "ada", attempt: 1, failures: 0, isLast: false, header: "web", id: handle.id });

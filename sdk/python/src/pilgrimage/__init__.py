@@ -23,7 +23,7 @@ from ._errors import (
 from ._group import AsyncGroup, Transaction
 from ._job_children import ChildOutcome, Children
 from ._job_events import JobEvent, JobStateEvent
-from ._job_info import Job, JobFilter, JobPage
+from ._job_info import Job, JobFilter, JobPage, JobStatus
 from ._job_options import Priority
 from ._job_spawns import Call, Spawn
 from ._jobs import AsyncJobs
@@ -114,6 +114,7 @@ __all__ = [
     "JobFilter",
     "JobPage",
     "JobStateEvent",
+    "JobStatus",
     "JobStopped",
     "Jobs",
     "Message",

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from . import _wire
-from ._job_info import Job, decode_job, job_route
+from ._job_info import Job, JobStatus, decode_job, job_route, status_of
 from ._threads import finish
 from ._transport import Transport
 
@@ -30,6 +30,11 @@ class ChildOutcome:
     """Its last error, or why it is done without a result."""
     input: Any
     """The spawned value, as it is stored."""
+
+    @property
+    def status(self) -> JobStatus:
+        """As that of a `Job`."""
+        return status_of(self.state)
 
 
 def stored_result(job: Job) -> Any:

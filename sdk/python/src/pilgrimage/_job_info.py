@@ -13,6 +13,18 @@ _ID = re.compile(r"[\w.-]+:\d+:\d+:-?\d+", re.ASCII)
 _UNFINISHED = {"not_reached", "delayed", "in_flight", "retrying"}
 
 JobFilter = Literal["all", "waiting", "delayed", "running", "retrying", "done", "dead", "cancelled", "expired", "not_reached", "in_flight"]
+JobStatus = Literal["waiting", "delayed", "running", "retrying", "done", "dead", "cancelled", "expired", "replaced", "excluded", "skipped", "unknown"]
+
+
+def status_of(state: _wire.MessageState) -> JobStatus:
+    """The word that the command, the console and the manual have for a state of the HTTP API."""
+    match state:
+        case "not_reached":
+            return "waiting"
+        case "in_flight":
+            return "running"
+        case _:
+            return state
 
 
 class _Details(NamedTuple):
@@ -124,6 +136,7 @@ class Job(_WithDetails):
 
     id: str
     state: _wire.MessageState
+    """Its `status` as the HTTP API spells it."""
     key: str | bytes | None
     attempt: int | None
     """The number of its latest delivery, snoozed ones included."""
@@ -135,6 +148,11 @@ class Job(_WithDetails):
     has_result: bool
     """Tells a `result` of `None` from none at all."""
     last_error: str | None
+
+    @property
+    def status(self) -> JobStatus:
+        """Its state, such as `waiting`, `running`, `done` or `dead`."""
+        return status_of(self.state)
 
     @property
     def ended(self) -> bool:

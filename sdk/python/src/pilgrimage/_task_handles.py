@@ -19,7 +19,7 @@ class TaskError(Exception):
 
     def __init__(self, message: str, job: Job) -> None:
         super().__init__(message, job)
-        self.job, self.state, self.stack = job, job.state, job.stack
+        self.job, self.status, self.state, self.stack = job, job.status, job.state, job.stack
         self.error = job.result_error if job.state == "done" else job.last_error
 
     def __str__(self) -> str:
@@ -36,7 +36,7 @@ class TaskPendingError(TaskError):
 
 def _why_no_result(job: Job) -> str | None:
     if job.state != "done":
-        return job.state if job.last_error is None else f"{job.state}: {job.last_error}"
+        return job.status if job.last_error is None else f"{job.status}: {job.last_error}"
     if job.result_expired:
         return "done, but retention has deleted its result"
     return None if job.has_result else f"done, but {job.result_error or 'it has no result'}"

@@ -15,6 +15,7 @@ from ._errors import InvalidError, NotFoundError
 from ._job_handler import adapted, report
 from ._job_info import Job, decode_job
 from ._outcomes import Outcome, Reject, Retry
+from ._raw_values import plain_json
 from ._records import Draft, from_json, to_json
 from ._running_job import Attempt, _is_on_loop, logged
 from ._task_declaration import Declaration
@@ -102,7 +103,7 @@ class MemoryStore:
 
     def _write(self, to: Target, drafts: list[Draft], key: str | None) -> list[str]:
         """As in one request, a bad item stores nothing."""
-        body = [draft.encoded(None) for draft in drafts]
+        body = [plain_json(draft.encoded(None)) for draft in drafts]
         records = [from_json(record) for record in body]
         _check_sizes("record", records)
         with self._mutex:
@@ -292,7 +293,7 @@ class _Collected(Sequence[Job]):
         return list(self)[index] if isinstance(index, slice) else _listed(self._entries()[index])
 
     def __repr__(self) -> str:
-        return f"<jobs: {', '.join(f'{job.task} {job.state}' for job in self)}>"
+        return f"<jobs: {', '.join(f'{job.task} {job.status}' for job in self)}>"
 
     def progress(self, id: str) -> list[Any]:
         """All that the latest attempt of a job has reported."""
