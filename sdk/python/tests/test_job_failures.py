@@ -122,12 +122,12 @@ def test_a_verdict_without_a_reason_has_its_cause_or_its_name_as_the_error(clien
     assert [jobs.get(id).last_error for id in ids] == [error for _, _, error in cases]
 
 
-def test_the_hook_of_the_readme_marks_a_failure_but_no_snooze(client, name, work, monkeypatch):
+def test_the_hook_of_the_reference_marks_a_failure_but_no_snooze(client, name, work, monkeypatch):
     client.queue(name).configure(max_deliveries=1)
     jobs, provider, spans, example = client.jobs(name), TracerProvider(), InMemorySpanExporter(), {}
     provider.add_span_processor(SimpleSpanProcessor(spans))
     monkeypatch.setattr(trace, "get_tracer", provider.get_tracer)
-    exec(re.search(r"from contextlib import contextmanager.*?yield\n", (ROOT / "sdk/python/README.md").read_text(), re.DOTALL)[0], example)
+    exec(re.search(r"from contextlib import contextmanager.*?yield\n", (ROOT / "sdk/python/REFERENCE.md").read_text(), re.DOTALL)[0], example)
     errors = [ValueError(), Snooze()]
 
     def handle(job):

@@ -27,8 +27,8 @@ def test_the_package_is_installed_outside_the_checkout_and_marked_as_typed():
     assert not package.is_relative_to(ROOT) and (package / "py.typed").exists()
 
 
-def test_the_examples_of_the_readme_run(pilgrimage_node, tmp_path):
-    readme = (ROOT / "sdk/python/README.md").read_text()
+def test_the_examples_of_the_reference_run(pilgrimage_node, tmp_path):
+    readme = (ROOT / "sdk/python/REFERENCE.md").read_text()
     blocks = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)
     (tmp_path / "pilgrimage.yaml").write_text(re.search(r"```yaml\n(.*?)```", readme, re.DOTALL)[1])
     (tmp_path / "test_readme.py").write_text("\n".join(blocks).replace("http://localhost:8080", pilgrimage_node.url))

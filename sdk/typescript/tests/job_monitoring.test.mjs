@@ -43,7 +43,7 @@ describe("Sentry and OpenTelemetry", () => {
     };
     const stop = new AbortController();
     const given = { Client, Sentry, Snooze, SpanStatusCode, tracer, url, answer, timeout: 100, signal: stop.signal };
-    const [, example] = readFileSync("node_modules/pilgrimage-client/README.md", "utf8").match(/^```javascript\n(.*?)^```/ms);
+    const [, example] = readFileSync("node_modules/pilgrimage-client/REFERENCE.md", "utf8").match(/^```javascript\n(.*?)^```/ms);
     const working = compileFunction(`return (async () => { ${example} })()`, Object.keys(given))(...Object.values(given));
     await until("five spans and five errors", () => exporter.getFinishedSpans().length === 5 && events.length >= 5).finally(() => (unblock(), stop.abort(), working));
 

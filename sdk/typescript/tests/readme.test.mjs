@@ -8,12 +8,12 @@ import { format, promisify } from "node:util";
 import { Client, SignatureError, verifyPush } from "pilgrimage-client";
 import { http, serve, start, stopNodesAfterwards, until, values } from "./support.mjs";
 
-describe("the README and push deliveries", () => {
+describe("the reference and push deliveries", () => {
   stopNodesAfterwards();
 
   test("the examples compile strictly, run, and accept a real push delivery", async (t) => {
     const node = await start();
-    const readme = readFileSync("node_modules/pilgrimage-client/README.md", "utf8");
+    const readme = readFileSync("node_modules/pilgrimage-client/REFERENCE.md", "utf8");
     const source = Array.from(readme.matchAll(/^```ts\n(.*?)^```/gms), (block) => block[1]).join("\n");
     writeFileSync("examples.ts", source.replaceAll("http://localhost:8080", node.url));
     const flags = ["--strict", "--skipDefaultLibCheck", "--target", "es2022", "--module", "nodenext", "examples.ts"];
@@ -37,7 +37,7 @@ describe("the README and push deliveries", () => {
   });
 
   test("the example of a test gets a ready node", async () => {
-    const readme = readFileSync("node_modules/pilgrimage-client/README.md", "utf8");
+    const readme = readFileSync("node_modules/pilgrimage-client/REFERENCE.md", "utf8");
     mkdirSync("suite");
     symlinkSync(process.env.BINARY, "suite/pilgrimage");
     writeFileSync("suite/pilgrimage.yaml", readme.match(/^```yaml\n(.*?)^```/ms)[1]);

@@ -12,7 +12,7 @@ fn run(arguments: &[&str]) {
 }
 
 #[test]
-fn the_examples_of_the_manual_run_without_the_data_of_other_pages() {
+fn the_examples_of_the_manual_run_after_those_of_the_readme() {
     run(&[]);
 }
 

@@ -79,7 +79,9 @@ fn documents() -> Vec<String> {
         "CHANGELOG.md",
         "cli/README.md",
         "sdk/python/README.md",
+        "sdk/python/REFERENCE.md",
         "sdk/typescript/README.md",
+        "sdk/typescript/REFERENCE.md",
         ".ci/README.md",
         "tests/README.md",
         "tests/conservation/README.md",
@@ -243,11 +245,6 @@ fn commands(text: &str) -> Vec<Vec<&str>> {
         .collect()
 }
 
-fn option<'a>(command: &[&'a str], name: &str) -> Option<&'a str> {
-    let pair = command.windows(2).find(|pair| pair[0] == name)?;
-    Some(pair[1])
-}
-
 #[test]
 fn the_readme_opens_with_the_commands_that_run_a_node_and_the_tests() {
     let readme = read("README.md");
@@ -285,17 +282,14 @@ fn assert_quotes(guide: &str, program: &[String]) {
 
 /// The name `pilgrimage` on crates.io belongs to another project.
 #[test]
-fn the_readme_installs_from_git_and_never_from_crates_io() {
+fn the_readme_installs_from_the_clone_and_never_from_crates_io() {
     let readme = read("README.md");
     let installs: Vec<String> = commands(&readme)
         .into_iter()
         .filter(|command| matches!(command[..], ["cargo", "install" | "add", ..]))
         .map(|command| command.join(" "))
         .collect();
-    assert_eq!(
-        installs,
-        ["cargo install --locked --git URL pilgrimage-cli"]
-    );
+    assert_eq!(installs, ["cargo install --locked --path cli"]);
     assert!(read("cli/Cargo.toml").contains("\nname = \"pilgrimage-cli\"\n"));
     for line in (readme + &read("src/docs/embedding.md")).lines() {
         if let Some(source) = line.strip_prefix("pilgrimage = ") {
@@ -318,40 +312,4 @@ fn no_manifest_names_a_repository() {
         let line = text.lines().find(|line| line.starts_with("repository"));
         assert_eq!(line, None, "{manifest}");
     }
-}
-
-#[test]
-fn the_three_node_examples_reuse_no_running_id_port_or_data_directory() {
-    let deployment = read("src/docs/deployment.md");
-    let by_hand = section(&deployment, "## Joining nodes by hand");
-    // The reader is told in prose to stop any running nodes before the second example.
-    let examples = read("README.md") + "```^C```" + by_hand;
-    let mut running: Vec<(String, u16)> = Vec::new();
-    let mut directories = BTreeSet::new();
-    let mut started = 0;
-    for command in commands(&examples) {
-        let id = option(&command, "--id");
-        match command[..] {
-            ["^C"] => running.clear(),
-            ["pilgrimage", "stop", ..] => running.retain(|(name, _)| Some(name.as_str()) != id),
-            ["pilgrimage", "start", ..] | ["cargo", "run", .., "start"] => {
-                let directory = option(&command, "--storage").unwrap_or("data");
-                assert!(directories.insert(directory), "{command:?}: {directory}");
-                let number = |name, default| {
-                    option(&command, name).map_or(default, |value| value.parse::<u16>().unwrap())
-                };
-                for node in 0..number("--nodes", 1) {
-                    let id = id.map_or_else(|| format!("broker{}", node + 1), str::to_owned);
-                    let port = number("--listen", 8080) + node;
-                    let taken = running.iter().find(|has| has.0 == id || has.1 == port);
-                    assert_eq!(taken, None, "{command:?}");
-                    running.push((id, port));
-                    started += 1;
-                }
-            }
-            _ => {}
-        }
-    }
-    // One node, three with one command, three with one command each.
-    assert_eq!(started, 7);
 }
