@@ -40,6 +40,9 @@ pub mod queues {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("tasks.md"))]
 pub mod tasks {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("workers.md"))]
+pub mod workers {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("jobs.md"))]
 pub mod jobs {}
 
@@ -149,6 +152,9 @@ pub mod guarantees {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("performance.md"))]
 pub mod performance {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("comparisons.md"))]
+pub mod comparisons {}
+
 // Internals
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/architecture.md"))]
@@ -169,6 +175,9 @@ pub mod kafka_internals {}
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/queue_internals.md"))]
 pub mod queue_internals {}
 
+#[cfg_attr(any(doc, doctest), doc = include_str!("internals/client_internals.md"))]
+pub mod client_internals {}
+
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/http_internals.md"))]
 pub mod http_internals {}
 
@@ -183,9 +192,6 @@ pub mod budgets {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/key_reads.md"))]
 pub mod key_reads {}
-
-#[cfg_attr(any(doc, doctest), doc = include_str!("internals/apply.md"))]
-pub mod apply {}
 
 #[cfg_attr(any(doc, doctest), doc = include_str!("internals/object_store.md"))]
 pub mod object_store {}
