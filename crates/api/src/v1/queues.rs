@@ -234,8 +234,8 @@ pub struct QueueList {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct AcquireRequest {
-    /// Maximum messages, 1 to 10,000; absent = 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Maximum messages, 1 to 10,000; absent = 1. It is also accepted as `limit`.
+    #[serde(alias = "limit", skip_serializing_if = "Option::is_none")]
     pub max: Option<usize>,
     /// Lock duration; absent = the queue's setting.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -523,8 +523,8 @@ pub struct DeadLetters {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RedriveRequest {
-    /// Maximum dead letters; absent = 1,000.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Maximum dead letters; absent = 1,000. It is also accepted as `limit`.
+    #[serde(alias = "limit", skip_serializing_if = "Option::is_none")]
     pub max: Option<usize>,
 }
 

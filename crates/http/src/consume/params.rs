@@ -11,6 +11,8 @@ use pilgrimage_api::v1::{AcquireRequest, PollRequest};
 pub(crate) struct AcquireParams {
     /// Instead of `max` in the body.
     max: Option<usize>,
+    /// The same as `max`.
+    limit: Option<usize>,
     /// Instead of `lock` in the body.
     lock: Option<String>,
     /// Instead of `wait` in the body.
@@ -22,6 +24,7 @@ pub(crate) struct AcquireParams {
 impl AcquireParams {
     pub(super) fn add_to(self, request: &mut AcquireRequest) -> Result<(), ApiError> {
         merge("max", self.max, &mut request.max)?;
+        merge("limit", self.limit, &mut request.max)?;
         merge("lock", self.lock, &mut request.lock)?;
         merge("wait", self.wait, &mut request.wait)
     }
