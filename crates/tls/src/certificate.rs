@@ -3,7 +3,7 @@
 use rustls::CertificateError;
 use rustls::pki_types::{SignatureVerificationAlgorithm, UnixTime};
 use webpki::RawPublicKeyEntity;
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Version};
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Name, X509Version};
 
 use pilgrimage_core::types::Timestamp;
 
@@ -33,6 +33,21 @@ impl<'a> Certificate<'a> {
         self.names_issuer(self)
     }
 
+    /// Whether the key of `issuer` has signed this certificate. False for an algorithm that is not supported.
+    pub fn is_signed_by(&self, issuer: &Certificate<'_>) -> bool {
+        let algorithms = crate::provider().signature_verification_algorithms.all;
+        let (signed, signature) = (self.0.tbs_certificate.as_ref(), &self.0.signature_value);
+        self.names_issuer(issuer) && issuer.has_signed(algorithms, signed, &signature.data)
+    }
+
+    /// Whether this name, in DER, is its subject or its issuer, whatever the case and the type of its strings.
+    pub fn mentions(&self, name: &[u8]) -> bool {
+        X509Name::from_der(name).is_ok_and(|(_, name)| {
+            let own = [&self.0.subject, &self.0.issuer].map(ToString::to_string);
+            (own.iter()).any(|it| it.eq_ignore_ascii_case(&name.to_string()))
+        })
+    }
+
     /// The subject's common name. None if there are several: which one is the user?
     pub(crate) fn common_name(&self) -> Option<&'a str> {
         let mut names = self.0.subject.iter_common_name();
@@ -48,7 +63,11 @@ impl<'a> Certificate<'a> {
         Timestamp(self.0.validity.not_after.timestamp() * 1000)
     }
 
-    pub(crate) fn check_validity(&self, now: UnixTime) -> Result<(), CertificateError> {
+    /// Checks the period of validity.
+    ///
+    /// # Errors
+    /// `now` is before or after it.
+    pub fn check_validity(&self, now: UnixTime) -> Result<(), CertificateError> {
         let now = Timestamp(now.as_secs() as i64 * 1000);
         if now < self.not_before() {
             Err(CertificateError::NotValidYet)
@@ -61,6 +80,10 @@ impl<'a> Certificate<'a> {
 
     pub(crate) fn is_version_1(&self) -> bool {
         self.0.version == X509Version::V1
+    }
+
+    pub(crate) fn is_ca(&self) -> bool {
+        self.0.is_ca()
     }
 
     /// Whether it has no DNS name among its alternative names. False if those cannot be read.
@@ -84,15 +107,6 @@ impl<'a> Certificate<'a> {
             return false;
         };
         (algorithms.iter()).any(|it| key.verify_signature(*it, message, signature).is_ok())
-    }
-
-    pub(crate) fn is_signed_by(
-        &self,
-        issuer: &Certificate<'_>,
-        algorithms: &[&dyn SignatureVerificationAlgorithm],
-    ) -> bool {
-        let (signed, signature) = (self.0.tbs_certificate.as_ref(), &self.0.signature_value);
-        self.names_issuer(issuer) && issuer.has_signed(algorithms, signed, &signature.data)
     }
 }
 

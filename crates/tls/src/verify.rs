@@ -12,11 +12,26 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
     SignatureScheme,
 };
 
 use crate::Certificate;
+
+/// A certificate that Java accepts from a CA, but for which rustls builds no chain.
+#[derive(Debug, thiserror::Error)]
+enum Unverifiable {
+    #[error("it is marked as the certificate of a CA")]
+    Ca,
+    #[error("it has X.509 version 1, and its issuer is not itself in the truststore")]
+    Version1,
+}
+
+impl From<Unverifiable> for Error {
+    fn from(cause: Unverifiable) -> Self {
+        CertificateError::Other(OtherError(Arc::new(cause))).into()
+    }
+}
 
 /// Revises the result of verifying a chain, if the certificate is self-signed.
 fn allow_self_signed(
@@ -40,6 +55,11 @@ fn allow_self_signed(
 
 fn is_root(certificate: &[u8], roots: &[CertificateDer<'static>]) -> bool {
     roots.iter().any(|root| root[..] == *certificate)
+}
+
+fn has_issuer(certificate: &Certificate<'_>, among: &[CertificateDer<'_>]) -> bool {
+    let mut issuers = among.iter().filter_map(|it| Certificate::parse(it));
+    issuers.any(|it| certificate.is_signed_by(&it))
 }
 
 fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<Certificate<'a>, CertificateError> {
@@ -101,18 +121,21 @@ impl ServerVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        let algorithms = self.algorithms.all;
-        if let Some(leaf) = Certificate::parse(certificate) {
-            let mut roots = self.roots.iter().filter_map(|it| Certificate::parse(it));
+        let leaf = Certificate::parse(certificate);
+        if let Some(leaf) = &leaf {
             // rustls builds no chain for version 1, so only a root can have issued such a certificate.
             let is_trusted = is_root(certificate, &self.roots)
-                || (leaf.is_version_1() && roots.any(|it| leaf.is_signed_by(&it, algorithms)));
+                || (leaf.is_version_1() && has_issuer(leaf, &self.roots));
             if is_trusted && self.is_truststore {
                 return Ok(leaf.check_validity(now)?);
             }
-            if !is_trusted && (leaf.is_version_1() || (self.is_truststore && leaf.is_self_issued()))
-            {
-                return Err(CertificateError::UnknownIssuer.into());
+            if !is_trusted && leaf.is_version_1() {
+                return Err(
+                    match self.is_truststore && has_issuer(leaf, intermediates) {
+                        true => Unverifiable::Version1.into(),
+                        false => CertificateError::UnknownIssuer.into(),
+                    },
+                );
             }
         }
         let parsed = ParsedCertificate::try_from(certificate)?;
@@ -121,9 +144,17 @@ impl ServerVerifier {
             &self.store,
             intermediates,
             now,
-            algorithms,
+            self.algorithms.all,
         );
-        allow_self_signed(verified, certificate, &self.roots, now)
+        let Some(leaf) = leaf.filter(|_| self.is_truststore && verified.is_err()) else {
+            return allow_self_signed(verified, certificate, &self.roots, now);
+        };
+        // This only chooses the error. A certificate may have the subject of its CA without being self-signed.
+        match has_issuer(&leaf, &self.roots) || has_issuer(&leaf, intermediates) {
+            true if leaf.is_ca() => Err(Unverifiable::Ca.into()),
+            false if leaf.is_self_issued() => Err(CertificateError::UnknownIssuer.into()),
+            _ => verified,
+        }
     }
 
     fn verify_name(
@@ -359,6 +390,31 @@ mod tests {
                 .unwrap();
             assert_eq!(accepts(&root, leaf.der(), "own.test", VALID), expected);
         }
+    }
+
+    #[test]
+    fn a_certificate_with_the_subject_of_its_ca_is_trusted_only_with_that_cas_signature() {
+        let generate = || KeyPair::generate().unwrap();
+        let (ca, key) = (params(&[]), generate());
+        let verifier = ServerVerifier::for_truststore(vec![ca.self_signed(&key).unwrap().into()]);
+        let (issuer, forger) = (Issuer::new(ca.clone(), key), Issuer::new(ca, generate()));
+        let verify = |issuer: &Issuer<'_, KeyPair>, is_ca: IsCa, now: u64| {
+            let mut leaf = params(&["own.test"]);
+            leaf.is_ca = is_ca;
+            let leaf = leaf.signed_by(&generate(), issuer).unwrap();
+            verifier.verify_issuer(leaf.der(), &[], at(now))
+        };
+        assert_eq!(verify(&issuer, IsCa::NoCa, VALID), Ok(()));
+        assert!(verify(&issuer, IsCa::NoCa, VALID * 2).is_err());
+        assert_eq!(
+            verify(&forger, IsCa::NoCa, VALID),
+            Err(CertificateError::UnknownIssuer.into())
+        );
+        let marked = verify(&issuer, IsCa::Ca(BasicConstraints::Unconstrained), VALID);
+        let Err(Error::InvalidCertificate(CertificateError::Other(cause))) = marked else {
+            panic!("{marked:?}");
+        };
+        assert!(matches!(cause.0.downcast_ref(), Some(Unverifiable::Ca)));
     }
 
     #[test]
