@@ -27,6 +27,13 @@ pub enum Error {
         cause: String,
         code: Option<ErrorCode>,
     },
+    /// There is no token for OAUTHBEARER. `origin` is the endpoint or the file.
+    #[error("cannot get a token for Kafka from {origin}: {cause}")]
+    Token {
+        origin: String,
+        cause: String,
+        is_transient: bool,
+    },
     /// The broker and this client have no version of an API in common.
     #[error("the Kafka broker {broker} supports no version of {api} that this client can use")]
     Unsupported { broker: Address, api: ApiKey },
@@ -54,6 +61,7 @@ impl Error {
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Connect { .. } | Self::Lost { .. } | Self::Timeout { .. } => true,
+            Self::Token { is_transient, .. } => *is_transient,
             _ => self.code().is_some_and(is_retryable),
         }
     }

@@ -1,13 +1,32 @@
-//! The client's messages of PLAIN and SCRAM (RFC 5802). Nothing here does I/O.
+//! The kinds of login, and the client's messages of PLAIN and SCRAM (RFC 5802). Nothing here does I/O.
 
 use std::ops::RangeInclusive;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ring::{digest, hmac, pbkdf2};
 
+use crate::oauth::Bearer;
+
+pub(crate) const OAUTHBEARER: &str = "OAUTHBEARER";
 /// Fewer would make the proof easy to crack, and more would let a server stall the client. Kafka allows up to 16,384.
 const ITERATIONS: RangeInclusive<u32> = 4096..=100_000;
 
+pub(crate) enum Login {
+    Password(Password),
+    Bearer(Bearer),
+}
+
+impl Login {
+    /// The name of its SASL mechanism.
+    pub(crate) fn mechanism(&self) -> &'static str {
+        match self {
+            Self::Password(it) => it.mechanism.name(),
+            Self::Bearer(_) => OAUTHBEARER,
+        }
+    }
+}
+
+/// The mechanisms that take a password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mechanism {
     Plain,
@@ -28,7 +47,7 @@ impl Mechanism {
 }
 
 /// Has no `Debug`, because of the password.
-pub(crate) struct Login {
+pub(crate) struct Password {
     pub(crate) mechanism: Mechanism,
     pub(crate) username: String,
     pub(crate) password: String,
@@ -39,7 +58,7 @@ pub(crate) struct Login {
 /// The signature with which the server must prove that it knows the password.
 pub(crate) struct Expected(hmac::Key, String);
 
-impl Login {
+impl Password {
     pub(crate) fn first_message(&self, nonce: &str) -> String {
         match self.mechanism {
             Mechanism::Plain => format!("\0{}\0{}", self.username, self.password),

@@ -165,7 +165,7 @@ fn classify(address: &Address, cause: &io::Error) -> Error {
         Some(InvalidCertificate(CertificateError::UnknownIssuer)) => {
             "its certificate is not trusted; set ssl.truststore.location or ssl.ca.location to a file with its CA".into()
         }
-        Some(InvalidCertificate(cause)) => format!("its certificate is not valid: {cause}"),
+        Some(InvalidCertificate(cause)) => refused_certificate(cause),
         Some(AlertReceived(
             alert @ (Alert::BadCertificate
             | Alert::CertificateRequired
@@ -177,10 +177,36 @@ fn classify(address: &Address, cause: &io::Error) -> Error {
             | Alert::AccessDenied),
         )) => format!("it requires a client certificate that it trusts ({alert:?}); check ssl.keystore.location or ssl.certificate.location"),
         Some(cause @ (AlertReceived(Alert::HandshakeFailure | Alert::ProtocolVersion | Alert::InsufficientSecurity) | PeerIncompatible(_))) => format!(
-            "the TLS handshake failed ({cause}); the broker needs TLS 1.2 or 1.3 and an RSA or EC key, and may require a client certificate"
+            "the TLS handshake failed ({cause}); the broker needs TLS 1.3, or TLS 1.2 with ECDHE and AES-GCM or ChaCha20, and a key of RSA, P-256, P-384 or Ed25519, and may require a client certificate"
         ),
         _ if cause.kind() == io::ErrorKind::UnexpectedEof => return address.lost("the broker closed it"),
         _ => return address.lost(cause),
     };
     address.tls_failed(problem)
+}
+
+/// Java accepts more certificates than rustls can verify. Trusting one as it is needs no chain.
+fn refused_certificate(cause: &CertificateError) -> String {
+    use CertificateError::*;
+    let why = match cause {
+        Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. } => {
+            return format!(
+                "its certificate is not valid: {cause}; renew it, or correct the clock"
+            );
+        }
+        BadSignature => {
+            return format!(
+                "its certificate is not valid: {cause}; check that the truststore has the right CA, and that RSA keys have at least 2048 bits"
+            );
+        }
+        UnsupportedSignatureAlgorithmContext { .. }
+        | UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "its chain has a signature that is not supported, such as SHA-1, DSA or P-521".into()
+        }
+        Other(cause) => cause.to_string(),
+        other => other.to_string(),
+    };
+    format!(
+        "its certificate cannot be verified: {why}; issue a new one, or if you know it to be the broker's, add that certificate itself to the truststore"
+    )
 }

@@ -2,7 +2,9 @@
 
 mod jaas;
 mod login;
+mod oauth;
 mod properties;
+mod providers;
 mod tls;
 
 use std::collections::BTreeMap;
@@ -17,6 +19,7 @@ use rustls::ClientConfig;
 use crate::Address;
 use crate::sasl::Login;
 use properties::Property;
+use providers::Providers;
 
 /// Largest properties file or store.
 const MAX_FILE_BYTES: u64 = 4 << 20;
@@ -57,9 +60,8 @@ impl Settings {
             file: path.into(),
             cause,
         })?;
-        let properties = properties::parse(&bytes).into_iter();
-        let left = properties.map(|it| (it.name.clone(), it)).collect();
-        let mut source = Source { path, left };
+        let mut source = Source::new(path, properties::parse(&bytes));
+        source.providers = Providers::read(&mut source)?;
         let bootstrap = bootstrap(&mut source)?;
         let client_id = source.take(&["client.id"])?.map(|it| it.value);
         let protocol = source.take(&["security.protocol"])?;
@@ -98,7 +100,7 @@ impl Settings {
         Ok(Self(Arc::new(Values {
             bootstrap,
             client_id: client_id.unwrap_or_else(|| DEFAULT_CLIENT_ID.into()),
-            tls,
+            tls: tls.map(Arc::new),
             login,
             unused: left.into_iter().map(explain).collect(),
         })))
@@ -120,7 +122,7 @@ impl fmt::Debug for Settings {
         f.debug_struct("Settings")
             .field("bootstrap", &self.0.bootstrap)
             .field("tls", &self.0.tls.is_some())
-            .field("sasl", &self.0.login.as_ref().map(|it| it.mechanism))
+            .field("sasl", &self.0.login.as_ref().map(Login::mechanism))
             .finish_non_exhaustive()
     }
 }
@@ -146,10 +148,16 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     }
 }
 
+/// A class's name without its package. Programs that embed Kafka's client often move it to another one.
+fn simple_name(class: &str) -> &str {
+    class.rsplit_once('.').map_or(class, |it| it.1)
+}
+
 /// The file, with the properties that nothing has used yet.
 struct Source<'a> {
     path: &'a Path,
     left: BTreeMap<String, Property>,
+    providers: Providers,
 }
 
 struct Setting {
@@ -157,7 +165,16 @@ struct Setting {
     value: String,
 }
 
-impl Source<'_> {
+impl<'a> Source<'a> {
+    fn new(path: &'a Path, properties: impl IntoIterator<Item = Property>) -> Self {
+        let named = properties.into_iter().map(|it| (it.name.clone(), it));
+        Self {
+            path,
+            left: named.collect(),
+            providers: Providers::default(),
+        }
+    }
+
     fn error(&self, setting: &'static str, problem: impl ToString) -> SettingsError {
         let (file, problem) = (self.path.into(), problem.to_string());
         SettingsError::Setting {
@@ -170,22 +187,20 @@ impl Source<'_> {
     /// Uses the first of these settings that has a value.
     fn take(&mut self, names: &[&'static str]) -> Result<Option<Setting>, SettingsError> {
         for &name in names {
-            let Some(Property { value, .. }) = self.left.remove(name) else {
-                continue;
-            };
-            let mut variables = value
-                .split("${")
-                .skip(1)
-                .filter_map(|it| it.split_once('}'));
-            if variables.any(|(inside, _)| inside.contains(':')) {
-                let problem = "refers to a config provider with ${...}, which only Java can resolve; write the value itself into the file";
-                return Err(self.error(name, problem));
-            }
-            if !value.is_empty() {
+            if let Some(value) = self.value(name)?.filter(|it| !it.is_empty()) {
                 return Ok(Some(Setting { name, value }));
             }
         }
         Ok(None)
+    }
+
+    /// Uses a setting, even an empty one.
+    fn value(&mut self, name: &'static str) -> Result<Option<String>, SettingsError> {
+        let property = self.left.remove(name);
+        let value = property.map(|it| self.providers.resolve(&it.value));
+        value
+            .transpose()
+            .map_err(|problem| self.error(name, problem))
     }
 
     /// Fails if one of these settings is there, each of which plugs a Java class into the client.

@@ -6,28 +6,28 @@ use std::sync::Arc;
 use pilgrimage_tls::{Certificate, ServerVerifier};
 use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::{Setting, SettingsError, Source, read_file};
-use crate::store::{Store, StoreError, certify};
+use crate::store::{Identities, Store, StoreError, certify};
 
-const NAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
+pub(super) const NAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
 const KEYSTORE_PASSWORD: &str = "ssl.keystore.password";
 const KEY_PASSWORD: &str = "ssl.key.password";
 const CONVERSION: &str = "convert a store with `keytool -importkeystore -srckeystore OLD -destkeystore new.p12 -deststoretype PKCS12`, \
     a key with `openssl pkey -in OLD -out key.pem`, or a certificate with `openssl x509 -inform DER -in OLD -out certificate.pem`";
 
-pub(super) fn read(source: &mut Source<'_>) -> Result<Arc<ClientConfig>, SettingsError> {
+pub(super) fn read(source: &mut Source<'_>) -> Result<ClientConfig, SettingsError> {
     source.refuse_classes(&["ssl.engine.factory.class"])?;
-    // The contents show the type.
-    source.left.remove("ssl.truststore.type");
-    source.left.remove("ssl.keystore.type");
-    let checks_name = match source
-        .left
-        .remove(NAME_CHECK)
-        .map(|it| it.value.to_ascii_lowercase())
-        .as_deref()
-    {
+    // The contents of a file show its type.
+    for name in ["ssl.truststore.type", "ssl.keystore.type"] {
+        let kind = source.value(name)?.unwrap_or_default().to_ascii_uppercase();
+        if kind == "PKCS11" || kind.starts_with("WINDOWS-") || kind.starts_with("KEYCHAIN") {
+            let problem = "names a store of a device or of the system, which cannot be read; use a JKS, PKCS12 or PEM file";
+            return Err(source.error(name, problem));
+        }
+    }
+    let algorithm = source.value(NAME_CHECK)?.map(|it| it.to_ascii_lowercase());
+    let checks_name = match algorithm.as_deref() {
         None | Some("https") => true,
         Some("" | "none") => false,
         _ => {
@@ -48,10 +48,10 @@ pub(super) fn read(source: &mut Source<'_>) -> Result<Arc<ClientConfig>, Setting
     };
     let builder = pilgrimage_tls::trusting(verifier.checking_name(checks_name))
         .map_err(|cause| source.error("security.protocol", format!("needs TLS: {cause}")))?;
-    Ok(Arc::new(match identity(source)? {
-        Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+    Ok(match identities(source)? {
+        Some(all) => builder.with_client_cert_resolver(Arc::new(all)),
         None => builder.with_no_client_auth(),
-    }))
+    })
 }
 
 fn truststore(
@@ -101,7 +101,7 @@ fn truststore(
     }
 }
 
-fn identity(source: &mut Source<'_>) -> Result<Option<CertifiedKey>, SettingsError> {
+fn identities(source: &mut Source<'_>) -> Result<Option<Identities>, SettingsError> {
     let keys = [
         "ssl.keystore.key",
         "ssl.keystore.location",
@@ -134,20 +134,28 @@ fn identity(source: &mut Source<'_>) -> Result<Option<CertifiedKey>, SettingsErr
     if let Some(chain) = chain {
         (store.certificates).extend(load(source, &chain, KEYSTORE_PASSWORD, None)?.certificates);
     }
-    let Some(key) = store.keys.first() else {
-        return Err(source.error(
-            setting.name,
-            "has no private key; remove the setting if the brokers need no client certificate",
-        ));
-    };
-    // As in Java, a key without a password of its own has that of its store.
-    let key = (key.decrypt(&key_password.unwrap_or_default()))
-        .or_else(|_| key.decrypt(&store_password.unwrap_or_default()))
-        .map_err(|cause| unreadable(source, &setting, KEY_PASSWORD, cause))?;
-    let certified = certify(store.certificates, &key);
-    certified
-        .map(Some)
-        .map_err(|problem| source.error(setting.name, problem))
+    let passwords = [key_password, store_password].map(Option::unwrap_or_default);
+    let (mut all, mut refusal) = (Vec::new(), None);
+    for key in &store.keys {
+        // As in Java, a key without a password of its own has that of its store.
+        let key = (key.decrypt(&passwords[0])).or_else(|_| key.decrypt(&passwords[1]));
+        let key = key.map_err(|cause| unreadable(source, &setting, KEY_PASSWORD, cause));
+        let certified = key.and_then(|key| {
+            certify(&store.certificates, &key).map_err(|it| source.error(setting.name, it))
+        });
+        match certified {
+            Ok(certified) => all.extend(certified.into_iter().map(Arc::new)),
+            // The brokers may want another key.
+            Err(error) => refusal = refusal.or(Some(error)),
+        }
+    }
+    if all.is_empty() {
+        let problem =
+            "has no private key; remove the setting if the brokers need no client certificate";
+        return Err(refusal.unwrap_or_else(|| source.error(setting.name, problem)));
+    }
+    let insists = !setting.name.starts_with("ssl.keystore.");
+    Ok(Some(Identities { all, insists }))
 }
 
 /// Java resolves a relative path from the working directory. If nothing is there, it may be beside the file.
@@ -193,6 +201,14 @@ fn unreadable(
             password_name,
             format!(
                 "is missing or wrong; set it to the password for {}",
+                store.name
+            ),
+        ),
+        StoreError::SecondPassword => source.error(
+            password_name,
+            format!(
+                "does not decrypt all of {}; if it is right, a key has a password of its own, so give both the same with \
+                 `keytool -importkeystore -srckeystore OLD -srcalias NAME -srckeypass KEY_PASSWORD -destkeystore new.p12 -destkeypass NEW -deststorepass NEW`",
                 store.name
             ),
         ),

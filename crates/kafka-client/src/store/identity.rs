@@ -7,33 +7,58 @@ use rustls::sign::CertifiedKey;
 
 use super::{elements, octets};
 
-/// The key with its own certificate and that certificate's issuers. An error continues a sentence about a setting.
+/// Most certificates in a chain. Java accepts no more by default.
+const MAX_CHAIN: usize = 10;
+
+/// The key with each of its certificates and that one's issuers. An error continues a sentence about a setting.
 pub(crate) fn certify(
-    mut certificates: Vec<CertificateDer<'static>>,
+    certificates: &[CertificateDer<'static>],
     key: &PrivateKeyDer<'_>,
-) -> Result<CertifiedKey, &'static str> {
+) -> Result<Vec<CertifiedKey>, &'static str> {
     let complete = any_supported_type(key).ok();
-    let own = certificates.iter().enumerate().find_map(|(at, it)| {
-        let public_key = Certificate::parse(it)?.public_key();
+    let parsed = certificates
+        .iter()
+        .filter_map(|it| Some((it, Certificate::parse(it)?)));
+    let parsed = Vec::from_iter(parsed);
+    let own = Vec::from_iter(parsed.iter().filter_map(|leaf| {
+        let public_key = leaf.1.public_key();
         let key = complete
             .clone()
             .or_else(|| any_supported_type(&with_public_half(key, public_key)?).ok())?;
-        (*key.public_key()? == *public_key).then_some((at, key))
-    });
-    let (at, key) = own.ok_or(match complete.is_some() || certificates.is_empty() {
-        true => "has a key without its certificate; add it, or set ssl.keystore.certificate.chain or ssl.certificate.location",
-        false => "has no supported key with its certificate; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519",
-    })?;
-    let mut chain = vec![certificates.remove(at)];
-    // A keystore also holds unrelated certificates, and Java refuses a chain with those.
-    while let Some(next) = (chain.last()).and_then(|last| {
-        let last = Certificate::parse(last).filter(|it| !it.is_self_issued())?;
-        (certificates.iter())
-            .position(|it| Certificate::parse(it).is_some_and(|it| last.names_issuer(&it)))
-    }) {
-        chain.push(certificates.remove(next));
+        let is_own = *key.public_key()? == *public_key;
+        is_own.then(|| CertifiedKey::new(chain(leaf, &parsed), key))
+    }));
+    match (
+        own.is_empty(),
+        complete.is_some() || certificates.is_empty(),
+    ) {
+        (false, _) => Ok(own),
+        (true, true) => Err(
+            "has a key without its certificate; add it, or set ssl.keystore.certificate.chain or ssl.certificate.location",
+        ),
+        (true, false) => Err(
+            "has no supported key with its certificate; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519",
+        ),
     }
-    Ok(CertifiedKey::new(chain, key))
+}
+
+type Parsed<'a> = (&'a CertificateDer<'static>, Certificate<'a>);
+
+/// A keystore also holds unrelated certificates, and Java refuses a chain with those.
+fn chain<'a>(leaf: &'a Parsed<'a>, all: &'a [Parsed<'a>]) -> Vec<CertificateDer<'static>> {
+    let (mut chain, mut last) = (vec![leaf.0.clone()], &leaf.1);
+    while chain.len() < MAX_CHAIN && !last.is_signed_by(last) {
+        let mut unused = all.iter().filter(|it| !chain.contains(it.0));
+        // Several CAs may have one name. It alone decides where the signature cannot be checked, as with SHA-1.
+        let signer = unused.clone().find(|it| last.is_signed_by(&it.1));
+        let named = || unused.find(|it| !last.is_self_issued() && last.names_issuer(&it.1));
+        let Some((der, issuer)) = signer.or_else(named) else {
+            break;
+        };
+        chain.push((*der).clone());
+        last = issuer;
+    }
+    chain
 }
 
 /// Java stores an EC key without its public half. ring requires that half, and checks that it belongs to the key.

@@ -1,10 +1,11 @@
-//! Java's own keystore format.
+//! Java's own keystore format, and JCEKS, which differs in the cipher of its keys.
 
 use bytes::Buf;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN, digest};
 
 use super::{Key, Store, StoreError, need};
 
+const JCEKS: u32 = 0xcece_cece;
 const PRIVATE_KEY: u32 = 1;
 const TRUSTED_CERTIFICATE: u32 = 2;
 
@@ -21,13 +22,16 @@ pub(super) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, Store
 fn entries(mut rest: &[u8]) -> Option<Store> {
     let mut store = Store::default();
     let rest = &mut rest;
-    let (_magic, version) = (rest.try_get_u32().ok()?, rest.try_get_u32().ok()?);
+    let (magic, version) = (rest.try_get_u32().ok()?, rest.try_get_u32().ok()?);
     for _ in 0..rest.try_get_u32().ok()? {
         let kind = rest.try_get_u32().ok()?;
         let (_alias, _created) = (field(rest, 2)?, rest.try_get_u64().ok()?);
         let certificates = match kind {
             PRIVATE_KEY => {
-                store.keys.push(Key::Jks(field(rest, 4)?));
+                let key = Key::Jks(field(rest, 4)?);
+                store
+                    .keys
+                    .push(if magic == JCEKS { Key::Jceks } else { key });
                 rest.try_get_u32().ok()?
             }
             TRUSTED_CERTIFICATE => 1,

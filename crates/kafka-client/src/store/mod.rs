@@ -1,5 +1,6 @@
 //! Reads keystores and truststores: JKS, PKCS12 and PEM. Nothing here does I/O.
 
+mod choice;
 mod identity;
 mod jks;
 mod pkcs12;
@@ -8,6 +9,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use pilgrimage_core::text_file;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
+pub(crate) use choice::Identities;
 pub(crate) use identity::certify;
 
 /// Why a store cannot be read.
@@ -15,6 +17,8 @@ pub(crate) use identity::certify;
 pub(crate) enum StoreError {
     /// The password is wrong or missing.
     Password,
+    /// The password passes the integrity check of PKCS12, if there is one, but does not decrypt all of it.
+    SecondPassword,
     /// The store is corrupt, or its format or its encryption is not supported.
     Format,
 }
@@ -44,6 +48,8 @@ pub(crate) enum Key {
     Encrypted(Vec<u8>),
     /// The same, with the cipher of JKS.
     Jks(Vec<u8>),
+    /// A key of JCEKS, whose cipher is not supported.
+    Jceks,
 }
 
 impl Key {
@@ -52,6 +58,7 @@ impl Key {
             Self::Plain(bytes) => bytes.clone(),
             Self::Encrypted(bytes) => pkcs12::decrypt(bytes, password)?,
             Self::Jks(bytes) => jks::decrypt(&need(octets(bytes, 1))?, password)?,
+            Self::Jceks => return Err(StoreError::Format),
         };
         need(PrivateKeyDer::try_from(plain).ok())
     }
@@ -67,7 +74,9 @@ impl Store {
     /// Recognises the format by the contents. As in Java, the integrity of JKS is checked only if there is a password.
     pub(crate) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Self, StoreError> {
         match bytes {
-            [0xfe, 0xed, 0xfe, 0xed, ..] => jks::parse(bytes, password),
+            [0xfe, 0xed, 0xfe, 0xed, ..] | [0xce, 0xce, 0xce, 0xce, ..] => {
+                jks::parse(bytes, password)
+            }
             // A long DER sequence.
             [0x30, 0x80..=0x84, ..] => pkcs12::parse(bytes, password.unwrap_or_default()),
             _ => need(Self::parse_pem(&text_file::normalize_pem(bytes))),
@@ -84,7 +93,9 @@ impl Store {
             let body: String = body.split_whitespace().collect();
             let bytes = BASE64_STANDARD.decode(body).ok()?;
             match label {
-                "CERTIFICATE" => store.certificates.push(bytes.into()),
+                "CERTIFICATE" | "X509 CERTIFICATE" | "TRUSTED CERTIFICATE" => {
+                    store.certificates.push(bytes.into())
+                }
                 "ENCRYPTED PRIVATE KEY" => store.keys.push(Key::Encrypted(bytes)),
                 _ if label.ends_with("PRIVATE KEY") => store.keys.push(Key::Plain(bytes)),
                 _ => {}

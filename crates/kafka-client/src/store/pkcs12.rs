@@ -11,21 +11,23 @@ const VERSION: u8 = 3;
 const DATA: &[u64] = &[1, 2, 840, 113_549, 1, 7, 1];
 const ENCRYPTED_KEY_BAG: &[u64] = &[1, 2, 840, 113_549, 1, 12, 10, 1, 2];
 
-fn open(bytes: &[u8], password: &str) -> Result<Pkcs12Archive, StoreError> {
+/// `undecrypted` is the error if a wrong password shows only in what was decrypted.
+fn open(
+    bytes: &[u8],
+    password: &str,
+    undecrypted: StoreError,
+) -> Result<Pkcs12Archive, StoreError> {
     // With scrypt, a small file could ask for a gigabyte of memory.
     let limits = Pkcs12Limits::default().allow_scrypt(false);
     Pkcs12Archive::from_pkcs12_with_limits(bytes, password, &limits).map_err(|cause| match cause {
-        // Without a MAC, a wrong password shows in what was decrypted.
-        Error::MacError(_)
-        | Error::UnpadError
-        | Error::Pkcs5Error(_)
-        | Error::InvalidPrivateKey => StoreError::Password,
+        Error::MacError(_) => StoreError::Password,
+        Error::UnpadError | Error::Pkcs5Error(_) | Error::InvalidPrivateKey => undecrypted,
         _ => StoreError::Format,
     })
 }
 
 pub(super) fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
-    let Pkcs12Archive { keys, certs, .. } = open(bytes, password)?;
+    let Pkcs12Archive { keys, certs, .. } = open(bytes, password, StoreError::SecondPassword)?;
     Ok(Store {
         certificates: Vec::from_iter(certs.iter().map(|it| it.cert.as_der().to_vec().into())),
         keys: Vec::from_iter(keys.iter().map(|it| Key::Plain(it.key.as_der().to_vec()))),
@@ -43,7 +45,7 @@ pub(super) fn decrypt(key: &[u8], password: &str) -> Result<Vec<u8>, StoreError>
             typed(fields.next(), DATA, |it| it.write_bytes(&parts));
         });
     });
-    let keys = open(&store, password)?.keys;
+    let keys = open(&store, password, StoreError::Password)?.keys;
     Ok(need(keys.first())?.key.as_der().to_vec())
 }
 

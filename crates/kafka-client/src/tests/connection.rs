@@ -77,7 +77,7 @@ fn assert_permanent(result: Result<(), Error>, words: &str) {
     );
 }
 
-fn server(
+pub(super) fn server(
     certificate: &str,
     key: &str,
     version: &'static SupportedProtocolVersion,
@@ -89,7 +89,7 @@ fn server(
     let owners = [keystore.certificates, store("leaf.pem").certificates].concat();
     let key = CertifiedKey::new(
         store(certificate).certificates,
-        certify(owners, &key).unwrap().key,
+        certify(&owners, &key).unwrap().remove(0).key,
     );
     let provider = pilgrimage_tls::provider();
     let builder = ServerConfig::builder_with_provider(provider.clone());

@@ -3,6 +3,7 @@
 mod admin;
 mod broker;
 mod connection;
+mod oauth;
 mod settings;
 mod stores;
 

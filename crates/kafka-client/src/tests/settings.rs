@@ -1,15 +1,21 @@
 //! Properties files as people write them.
 
 use super::{fixture, read};
-use crate::sasl::{Login, Mechanism};
+use crate::sasl::{Login, Mechanism, Password};
 use crate::{Settings, SettingsError};
 
 const SASL: &str =
     "bootstrap.servers=a:1\nsecurity.protocol=sasl_plaintext\nsasl.mechanism=PLAIN\n";
+const OAUTH: &str = "bootstrap.servers=a:1\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n\
+    sasl.oauthbearer.token.endpoint.url=http://a/\nsasl.jaas.config=OAuthBearerLoginModule required clientId=a clientSecret=secret;\n";
+const PROVIDERS: &str = "config.providers=f, d,e,v\nconfig.providers.f.class=a.FileConfigProvider\n\
+    config.providers.d.class=a.DirectoryConfigProvider\nconfig.providers.e.class=a.EnvVarConfigProvider\nconfig.providers.v.class=a.Vault\n";
 const SSL: &str = "bootstrap.servers=a:1\nsecurity.protocol=SSL\nssl.ca.location=ca.pem\n";
 
 fn credentials(settings: &Settings) -> (&str, &str) {
-    let login = settings.0.login.as_ref().unwrap();
+    let Some(Login::Password(login)) = &settings.0.login else {
+        panic!("{settings:?}");
+    };
     (&login.username, &login.password)
 }
 
@@ -45,6 +51,12 @@ fn credentials_come_from_jaas_or_from_librdkafkas_settings() {
             r#"a"b\c"#,
         ),
         (
+            format!(
+                r#"{module} /* old="x" */ username=ada password="/*\\101\\477\\a"; // since May"#
+            ),
+            "/*A'7\x07",
+        ),
+        (
             "sasl.username=ada\nsasl.password=a\\nb\\\nacks=1".into(),
             "a\\nb\\",
         ),
@@ -53,6 +65,21 @@ fn credentials_come_from_jaas_or_from_librdkafkas_settings() {
         assert_eq!(credentials(&settings), ("ada", password));
         assert!(!format!("{settings:?}").contains(password));
     }
+}
+
+#[test]
+fn config_providers_supply_values_from_files_and_the_environment() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("all"), "user=old\nuser=ada\n").unwrap();
+    std::fs::write(directory.path().join("one"), "${e:PATH}\n").unwrap();
+    let path = directory.path().display();
+    let settings = read(format!(
+        "{SASL}{PROVIDERS}sasl.username=${{f:{path}/all:user}}\nsasl.password=${{a}}${{e:CARGO_PKG_NAME}}/${{d:{path}:one}}"
+    ))
+    .unwrap();
+    let password = concat!("${a}", env!("CARGO_PKG_NAME"), "/${e:PATH}");
+    assert_eq!(credentials(&settings), ("ada", password));
+    assert_eq!(settings.unused(), [""; 0]);
 }
 
 #[test]
@@ -128,6 +155,78 @@ fn an_unusable_setting_is_named_with_its_remedy() {
             "ssl.ca.location",
             "absent.pem",
         ),
+        (
+            OAUTH,
+            "sasl.oauthbearer.token.endpoint.url=",
+            "sasl.oauthbearer.token.endpoint.url",
+            "missing",
+        ),
+        (
+            OAUTH,
+            "sasl.oauthbearer.token.endpoint.url=ftp://secret",
+            "sasl.oauthbearer.token.endpoint.url",
+            "https://",
+        ),
+        (
+            OAUTH,
+            "sasl.jaas.config=",
+            "sasl.oauthbearer.client.credentials.client.id",
+            "clientId",
+        ),
+        (
+            OAUTH,
+            "sasl.login.callback.handler.class=a.Handler",
+            "sasl.login.callback.handler.class",
+            "file: URL",
+        ),
+        (
+            OAUTH,
+            "sasl.oauthbearer.assertion.file=a",
+            "sasl.oauthbearer.assertion.file",
+            "file: URL",
+        ),
+        (
+            OAUTH,
+            "sasl.oauthbearer.extensions=auth=secret",
+            "sasl.oauthbearer.extensions",
+            "other than auth",
+        ),
+        (
+            PROVIDERS,
+            "bootstrap.servers=${v:a:b}",
+            "bootstrap.servers",
+            "a.Vault",
+        ),
+        (
+            PROVIDERS,
+            "bootstrap.servers=${e:PILGRIMAGE_UNSET}",
+            "bootstrap.servers",
+            "PILGRIMAGE_UNSET",
+        ),
+        (
+            PROVIDERS,
+            "bootstrap.servers=${f:/dev/null:key}",
+            "bootstrap.servers",
+            "key in /dev/null",
+        ),
+        (
+            SSL,
+            "ssl.keystore.type=PKCS11",
+            "ssl.keystore.type",
+            "PEM file",
+        ),
+        (
+            SSL,
+            "ssl.keystore.location=keystore.jceks\nssl.keystore.password=store-secret",
+            "ssl.keystore.location",
+            "keytool",
+        ),
+        (
+            SSL,
+            "ssl.keystore.location=two-passwords.p12\nssl.keystore.password=store-secret\nssl.key.password=key-secret",
+            "ssl.keystore.password",
+            "-srckeypass",
+        ),
         (SSL, "ssl.ca.location=make", "ssl.ca.location", "keytool"),
         (
             SSL,
@@ -174,7 +273,7 @@ fn an_unusable_setting_is_named_with_its_remedy() {
         };
         assert_eq!(setting, expected);
         assert!(
-            problem.contains(remedy) && !problem.contains("secret"),
+            problem.contains(remedy) && !problem.replace("client.secret", "").contains("secret"),
             "{problem}"
         );
     }
@@ -214,7 +313,7 @@ fn pem_may_be_inline_with_continued_lines_or_escaped_line_breaks() {
 
 #[test]
 fn scram_follows_rfc_7677_and_refuses_a_weak_or_foreign_challenge() {
-    let login = Login {
+    let login = Password {
         mechanism: Mechanism::ScramSha256,
         username: "user".into(),
         password: "pencil".into(),

@@ -1,6 +1,9 @@
 //! Stores that keytool and OpenSSL wrote.
 
-use super::fixture;
+use rcgen::{CertificateParams, CertifiedIssuer, DnType, KeyPair};
+use rustls::{RootCertStore, SignatureScheme};
+
+use super::{fixture, read};
 use crate::store::{Store, StoreError, certify};
 
 fn parse(name: &str, password: Option<&str>) -> Result<Store, StoreError> {
@@ -32,7 +35,7 @@ fn every_format_gives_the_same_key_and_certificates() {
         let wrong = parse(name, Some("wrong")).and_then(|it| it.keys[0].decrypt("wrong"));
         assert_eq!(wrong.err(), Some(StoreError::Password), "{name}");
     }
-    for name in ["truststore.jks", "truststore.p12"] {
+    for name in ["truststore.jks", "truststore.jceks", "truststore.p12"] {
         assert_eq!(
             parse(name, Some("store-secret")).unwrap().certificates,
             chain[1..]
@@ -82,6 +85,51 @@ fn an_ec_key_from_keytool_is_paired_only_with_its_own_certificate() {
     let key = store.keys[0].decrypt("store-secret").unwrap();
     let others = parse("ca.pem", None).unwrap().certificates;
     let all = [&others[..], &store.certificates].concat();
-    assert_eq!(certify(all, &key).unwrap().cert, store.certificates);
-    assert!(certify(others, &key).is_err());
+    assert_eq!(certify(&all, &key).unwrap()[0].cert, store.certificates);
+    assert!(certify(&others, &key).is_err());
+}
+
+#[test]
+fn of_several_keys_the_broker_gets_the_valid_one_whose_issuer_it_names() {
+    let generate = || KeyPair::generate().unwrap();
+    let named = |name: &str| {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params
+    };
+    let ca = |name| CertifiedIssuer::self_signed(named(name), generate()).unwrap();
+    let (web, namesake, kafka, other) = (ca("web"), ca("kafka"), ca("kafka"), ca("other"));
+    // The last certificate has the subject of its CA.
+    let (key, mut params) = (generate(), named("kafka"));
+    let valid = params.signed_by(&key, &kafka).unwrap();
+    params.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    let expired = params.signed_by(&key, &kafka).unwrap();
+    let keys = [web.key().serialize_pem(), key.serialize_pem()];
+    let certificates = [
+        web.pem(),
+        namesake.pem(),
+        kafka.pem(),
+        expired.pem(),
+        valid.pem(),
+    ];
+    let store = (keys.concat() + &certificates.concat()).replace(['\r', '\n'], " ");
+    let sent = |setting: &str, trusted: Option<&CertifiedIssuer<'_, KeyPair>>| {
+        let lines = "bootstrap.servers=a:1\nsecurity.protocol=SSL\nssl.ca.location=ca.pem";
+        let settings = read(format!("{lines}\n{setting}={store}")).unwrap();
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(trusted.map(|it| it.der().clone()));
+        let names = roots.subjects();
+        let names = Vec::from_iter(names.iter().map(|it| it.as_ref()));
+        let resolver = &settings.0.tls.as_ref().unwrap().client_auth_cert_resolver;
+        let chosen = resolver.resolve(&names, &[SignatureScheme::ECDSA_NISTP256_SHA256]);
+        chosen.map_or(Vec::new(), |it| it.cert.clone())
+    };
+    let (for_kafka, first) = (
+        [valid.der().clone(), kafka.der().clone()],
+        [web.der().clone()],
+    );
+    assert_eq!(sent("ssl.keystore.key", Some(&kafka)), for_kafka);
+    assert_eq!(sent("ssl.keystore.key", None), first);
+    assert!(sent("ssl.keystore.key", Some(&other)).is_empty());
+    assert_eq!(sent("ssl.key.pem", Some(&other)), first);
 }
