@@ -1,45 +1,67 @@
 //! Translates between Kafka's ACLs, which have one operation each, and our rules.
 
-use crate::error::Failure;
 use pilgrimage_core::auth::{AclOperation, AclResource, AclRule, Effect, KafkaOperation};
 use pilgrimage_core::types::{kafka_group_id, kafka_group_name};
-use pilgrimage_kafka_wire::ErrorCode;
 use pilgrimage_kafka_wire::messages::{AclBinding, AclFilter};
 
 /// In a filter, any resource type, pattern type, operation or permission.
 const ANY: i8 = 1;
 
-const TOPIC: i8 = 2;
-const GROUP: i8 = 3;
-const CLUSTER: i8 = 4;
-const TRANSACTIONAL_ID: i8 = 5;
+/// The resource type of a topic.
+pub const TOPIC: i8 = 2;
+/// The resource type of a group.
+pub const GROUP: i8 = 3;
+/// The resource type of the cluster.
+pub const CLUSTER: i8 = 4;
+/// The resource type of a transactional id.
+pub const TRANSACTIONAL_ID: i8 = 5;
 const CLUSTER_NAME: &str = "kafka-cluster";
 const RESOURCE_TYPES: &str =
     "UNKNOWN ANY TOPIC GROUP CLUSTER TRANSACTIONAL_ID DELEGATION_TOKEN USER";
 
 /// In a filter, all patterns that apply to a name.
 const MATCH: i8 = 2;
-const LITERAL: i8 = 3;
-const PREFIXED: i8 = 4;
+/// The pattern type of one name, or of `*` for all.
+pub const LITERAL: i8 = 3;
+/// The pattern type of a prefix.
+pub const PREFIXED: i8 = 4;
 
-const DENY: i8 = 2;
-const ALLOW: i8 = 3;
+/// The permission type that denies.
+pub const DENY: i8 = 2;
+/// The permission type that allows.
+pub const ALLOW: i8 = 3;
+
+/// The codes of Kafka's operations.
+#[allow(missing_docs, reason = "these are Kafka's names")]
+pub mod operation {
+    pub const ALL: i8 = 2;
+    pub const READ: i8 = 3;
+    pub const WRITE: i8 = 4;
+    pub const CREATE: i8 = 5;
+    pub const DELETE: i8 = 6;
+    pub const ALTER: i8 = 7;
+    pub const DESCRIBE: i8 = 8;
+    pub const CLUSTER_ACTION: i8 = 9;
+    pub const DESCRIBE_CONFIGS: i8 = 10;
+    pub const ALTER_CONFIGS: i8 = 11;
+    pub const IDEMPOTENT_WRITE: i8 = 12;
+}
 
 const OPERATIONS: [(i8, AclOperation); 7] = [
-    (2, AclOperation::All),
-    (3, AclOperation::Read),
-    (4, AclOperation::Write),
-    (5, AclOperation::Create),
-    (6, AclOperation::Delete),
-    (7, AclOperation::Alter),
-    (8, AclOperation::Describe),
+    (operation::ALL, AclOperation::All),
+    (operation::READ, AclOperation::Read),
+    (operation::WRITE, AclOperation::Write),
+    (operation::CREATE, AclOperation::Create),
+    (operation::DELETE, AclOperation::Delete),
+    (operation::ALTER, AclOperation::Alter),
+    (operation::DESCRIBE, AclOperation::Describe),
 ];
 /// Those that allow less than any of ours.
 const PARTS: [(i8, KafkaOperation); 4] = [
-    (7, KafkaOperation::Alter),
-    (10, KafkaOperation::DescribeConfigs),
-    (11, KafkaOperation::AlterConfigs),
-    (12, KafkaOperation::IdempotentWrite),
+    (operation::ALTER, KafkaOperation::Alter),
+    (operation::DESCRIBE_CONFIGS, KafkaOperation::DescribeConfigs),
+    (operation::ALTER_CONFIGS, KafkaOperation::AlterConfigs),
+    (operation::IDEMPOTENT_WRITE, KafkaOperation::IdempotentWrite),
 ];
 const OPERATION_NAMES: &str = "UNKNOWN ANY ALL READ WRITE CREATE DELETE ALTER DESCRIBE CLUSTER_ACTION DESCRIBE_CONFIGS \
                                ALTER_CONFIGS IDEMPOTENT_WRITE CREATE_TOKENS DESCRIBE_TOKENS TWO_PHASE_COMMIT";
@@ -51,32 +73,55 @@ fn name_of(names: &'static str, code: i8) -> &'static str {
         .unwrap_or("UNKNOWN")
 }
 
-fn invalid(why: impl ToString) -> Failure {
-    Failure::new(ErrorCode::INVALID_REQUEST, why)
+/// Kafka's name of an operation.
+pub fn operation_name(code: i8) -> &'static str {
+    name_of(OPERATION_NAMES, code)
+}
+
+/// An ACL in Kafka's words, such as `ALLOW User:ada READ on TOPIC orders`.
+pub fn describe(acl: &AclBinding) -> String {
+    let permission = name_of("UNKNOWN ANY DENY ALLOW", acl.permission_type);
+    let (principal, operation) = (&acl.principal, operation_name(acl.operation));
+    let (resource, name) = (
+        name_of(RESOURCE_TYPES, acl.resource_type),
+        &acl.resource_name,
+    );
+    let prefix = match acl.resource_pattern_type {
+        PREFIXED => "prefix ",
+        _ => "",
+    };
+    let host = match acl.host.as_str() {
+        "*" => String::new(),
+        host => format!(" from {host}"),
+    };
+    format!("{permission} {principal} {operation} on {resource} {prefix}{name}{host}")
 }
 
 /// The rule that means the same as this ACL.
-pub(crate) fn to_rule(acl: &AclBinding) -> Result<AclRule, Failure> {
+///
+/// # Errors
+/// Why there is none.
+pub fn to_rule(acl: &AclBinding) -> Result<AclRule, String> {
     let principal = match acl.principal.split_once(':') {
         Some(("User", name)) if name != "*" => name.to_owned(),
         Some(("Role", name)) => format!("role:{name}"),
         _ => {
-            return Err(invalid(format!(
+            return Err(format!(
                 "principal {} is not supported: give User:NAME, User:oidc:NAME or Role:NAME",
                 acl.principal
-            )));
+            ));
         }
     };
     if acl.host != "*" {
-        return Err(invalid(format!(
+        return Err(format!(
             "host {} is not supported: ACLs apply to all hosts",
             acl.host
-        )));
+        ));
     }
     let effect = match acl.permission_type {
         ALLOW => Effect::Allow,
         DENY => Effect::Deny,
-        _ => return Err(invalid("the permission must be ALLOW or DENY")),
+        _ => return Err("the permission must be ALLOW or DENY".into()),
     };
     let (resource, name) = resource_of(acl)?;
     let part = PARTS
@@ -88,45 +133,45 @@ pub(crate) fn to_rule(acl: &AclBinding) -> Result<AclRule, Failure> {
     };
     let mut rule = AclRule::new(principal, effect, [operation], resource, name);
     rule.kafka_operation = part;
-    let rule = rule.normalized().map_err(invalid)?;
+    let rule = rule.normalized().map_err(|cause| cause.to_string())?;
     // For example, the literal name `a*` would become a prefix.
     match to_kafka(&rule, operation).as_ref() == Some(acl) {
         true => Ok(rule),
-        false => Err(invalid(format!(
-            "the ACL would change into another one: {rule}"
-        ))),
+        false => Err(format!("the ACL would change into another one: {rule}")),
     }
 }
 
-fn resource_of(acl: &AclBinding) -> Result<(AclResource, String), Failure> {
+fn resource_of(acl: &AclBinding) -> Result<(AclResource, String), String> {
     let suffix = match acl.resource_pattern_type {
         LITERAL => "",
         PREFIXED => "*",
-        _ => return Err(invalid("the pattern type must be LITERAL or PREFIXED")),
+        _ => return Err("the pattern type must be LITERAL or PREFIXED".into()),
     };
     let (resource, name) = match (acl.resource_type, acl.resource_name.as_str()) {
         (TOPIC, name) => (AclResource::Topic, name.into()),
         (GROUP, "*") => (AclResource::Group, "*".into()),
         (GROUP, id) => (
             AclResource::Group,
-            kafka_group_name(id).map_err(invalid)?.to_string(),
+            kafka_group_name(id)
+                .map_err(|cause| cause.to_string())?
+                .to_string(),
         ),
         (TRANSACTIONAL_ID, id) => (AclResource::Transaction, id.into()),
         (CLUSTER, _) => (AclResource::Cluster, "*".into()),
         (other, _) => {
-            return Err(invalid(format!(
+            return Err(format!(
                 "resource type {} is not supported",
                 name_of(RESOURCE_TYPES, other)
-            )));
+            ));
         }
     };
     Ok((resource, name + suffix))
 }
 
-fn operation_of(acl: &AclBinding, resource: AclResource) -> Result<AclOperation, Failure> {
+fn operation_of(acl: &AclBinding, resource: AclResource) -> Result<AclOperation, String> {
     use AclOperation::{All, Create, Delete, Describe, Read, Write};
     let operation = OPERATIONS.iter().find(|it| it.0 == acl.operation);
-    let name = name_of(OPERATION_NAMES, acl.operation);
+    let name = operation_name(acl.operation);
     let advice = match (resource, operation.map(|it| it.1), name) {
         (AclResource::Topic, Some(same @ (All | Read | Write | Create | Delete)), _)
         | (AclResource::Group, Some(same @ (All | Read | Delete)), _)
@@ -138,9 +183,9 @@ fn operation_of(acl: &AclBinding, resource: AclResource) -> Result<AclOperation,
         _ => "no right means the same here",
     };
     let resource = name_of(RESOURCE_TYPES, acl.resource_type);
-    Err(invalid(format!(
+    Err(format!(
         "operation {name} on a {resource} is not supported: {advice}"
-    )))
+    ))
 }
 
 /// One operation of a rule as an ACL; none if Kafka has no such resource.

@@ -6,7 +6,7 @@
 //! This crate is internal to `pilgrimage`.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-mod acls;
+pub mod acls;
 mod admit;
 mod assignments;
 mod client;

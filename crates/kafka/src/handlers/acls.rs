@@ -70,13 +70,11 @@ pub(super) async fn describe(call: &Call<'_>, filter: AclFilter) -> DescribeAcls
 pub(super) async fn create(call: &Call<'_>, request: CreateAclsRequest) -> CreateAclsResponse {
     let (allowed, mut response) = (authorize(call).await, CreateAclsResponse::default());
     for acl in &request.creations {
-        let (error_code, error_message) =
-            outcome(match allowed.clone().and_then(|()| to_rule(acl)) {
-                Ok(rule) => {
-                    change(call, &rule, call.features.access.create_acl(rule.clone())).await
-                }
-                Err(failure) => Err(failure),
-            });
+        let rule = to_rule(acl).map_err(|why| Failure::new(ErrorCode::INVALID_REQUEST, why));
+        let (error_code, error_message) = outcome(match allowed.clone().and(rule) {
+            Ok(rule) => change(call, &rule, call.features.access.create_acl(rule.clone())).await,
+            Err(failure) => Err(failure),
+        });
         response.results.push(CreateAclsResponseResult {
             error_code,
             error_message,
