@@ -6,24 +6,26 @@ import { isDate } from "./time.js";
 export const DEPTH_MAX = 128;
 
 /** As `JSON.stringify`, but writes bigints, and refuses what that would silently change into `null` or `{}`. */
-export const stringify = (value: unknown): string => (isPlain(value, 0) ? JSON.stringify(value) : write(value, false, 0));
+export const stringify = (value: unknown): string => (isPlain(value, true) ? JSON.stringify(value) : write(value, false, 0));
 
 /** As `stringify`, but `undefined` and invalid Dates become `null`. Handlers return them without meaning to, as from `Promise.all`. */
-export const stringifyOutput = (value: unknown): string => (isPlain(value, 0) ? JSON.stringify(value) : write(value, true, 0));
+export const stringifyOutput = (value: unknown): string => (isPlain(value, true) ? JSON.stringify(value) : write(value, true, 0));
 
-/** Whether `JSON.stringify` writes the value as `write` does, which takes several times as long. */
-function isPlain(value: unknown, depth: number): boolean {
+/** Whether `JSON.stringify` writes the value as `write` does, which takes several times as long. Without Dates, it is also read back as it was. */
+export function isPlain(value: unknown, allowsDates: boolean, depth = 0): boolean {
   if (typeof value !== "object") return typeof value === "number" ? Math.abs(value) <= Number.MAX_SAFE_INTEGER : typeof value === "string" || typeof value === "boolean";
   if (value === null) return true;
-  if (depth >= DEPTH_MAX || (value as { toJSON?: unknown }).toJSON !== undefined) return false;
+  if (depth >= DEPTH_MAX) return false;
+  const { toJSON } = value as { toJSON?: unknown };
+  if (toJSON !== undefined) return allowsDates && toJSON === Date.prototype.toJSON && isDate(value) && !Number.isNaN(value.getTime());
   if (Array.isArray(value)) {
-    for (let at = 0; at < value.length; at++) if (!isPlain(value[at], depth + 1)) return false;
+    for (let at = 0; at < value.length; at++) if (!isPlain(value[at], allowsDates, depth + 1)) return false;
     return true;
   }
   if (Object.getPrototypeOf(value) !== Object.prototype) return false;
   for (const name in value) {
     const field = (value as Record<string, unknown>)[name];
-    if (field !== undefined && !isPlain(field, depth + 1)) return false;
+    if (field !== undefined && !isPlain(field, allowsDates, depth + 1)) return false;
   }
   return true;
 }
@@ -59,17 +61,44 @@ function write(value: unknown, isOutput: boolean, depth: number): string {
 
 /** As `JSON.parse`, but an integer that a number cannot hold exactly becomes a bigint. */
 export function parse(text: string): unknown {
-  // Only a whole integer counts, and not the digits of a fraction or of an id in quotes. One pattern for both would search more slowly.
-  if (!/^-?\d{16}/.test(text) && !/[:,[\s]-?\d{16,}(?![\d.eE])/.test(text)) return JSON.parse(text);
   // Such integers are quoted behind a random marker, which no string in the text can have anticipated.
-  const marker = randomId();
-  const tokens = /\\.|"|-?\d[\d.eE+-]*/g;
-  let inString = false;
-  const quoted = text.replace(tokens, (token) => {
-    if (token === '"') inString = !inString;
-    const isLarge = !inString && /^-?[1-9]\d{15,}$/.test(token) && !Number.isSafeInteger(Number(token));
-    return isLarge ? `"${marker}${token}"` : token;
-  });
-  if (quoted.length === text.length) return JSON.parse(text);
-  return JSON.parse(quoted, (_, value) => (typeof value === "string" && value.startsWith(marker) ? BigInt(value.slice(marker.length)) : value));
+  let [marker, quoted, copied] = ["", "", 0];
+  for (const { index, digits } of largeIntegers(text)) {
+    quoted += `${text.slice(copied, index)}"${(marker ||= randomId())}${digits}"`;
+    copied = index + digits.length;
+  }
+  return marker ? withBigints(JSON.parse(quoted + text.slice(copied)), marker) : JSON.parse(text);
+}
+
+/** Those that a number cannot hold exactly, and that are not in a string. */
+function largeIntegers(text: string): Array<{ index: number; digits: string }> {
+  if (/^-?[1-9]\d{15,}\s*$/.test(text)) return Number.isSafeInteger(Number(text)) ? [] : [{ index: 0, digits: text.trimEnd() }];
+  const found = [];
+  // Only a whole integer counts, and not the digits of a fraction or of an id in quotes.
+  const candidates = /[:,[\s](-?[1-9]\d{15,})(?![\d.eE])/g;
+  let [isInString, quote] = [false, text.indexOf('"')];
+  for (let match = candidates.exec(text); match; match = candidates.exec(text)) {
+    const [index, digits] = [match.index + 1, match[1]!];
+    if (Number.isSafeInteger(Number(digits))) continue;
+    for (; quote >= 0 && quote < index; quote = text.indexOf('"', quote + 1)) if (!isEscaped(text, quote)) isInString = !isInString;
+    if (!isInString) found.push({ index, digits });
+  }
+  return found;
+}
+
+function isEscaped(text: string, at: number): boolean {
+  let backslashes = 0;
+  while (text[at - backslashes - 1] === "\\") backslashes++;
+  return backslashes % 2 === 1;
+}
+
+/** A reviver would take five times as long as the parsing. */
+function withBigints(value: unknown, marker: string): unknown {
+  if (typeof value === "string") return value.startsWith(marker) ? BigInt(value.slice(marker.length)) : value;
+  if (Array.isArray(value)) for (let at = 0; at < value.length; at++) value[at] = withBigints(value[at], marker);
+  else if (typeof value === "object" && value !== null) {
+    const fields = value as Record<string, unknown>;
+    for (const name of Object.keys(fields)) fields[name] = withBigints(fields[name], marker);
+  }
+  return value;
 }

@@ -1,7 +1,7 @@
 // The argument and the result of a task, which travel as JSON.
 
 import { typeOf } from "./bytes.js";
-import { DEPTH_MAX, parse, stringify } from "./json.js";
+import { DEPTH_MAX, isPlain as isPlainJson, parse, stringify } from "./json.js";
 import { Reject } from "./outcomes.js";
 
 interface Issue {
@@ -112,7 +112,7 @@ export class Argument {
   /** Returns the value to store. Throws a `TypeError` if the handler would not get what was sent. */
   encode(argument: unknown = {}): { value: unknown } | Promise<{ value: unknown }> {
     if (argument === null) throw this.#refusal("the argument null would arrive as {}; put it into an object");
-    const changes = findChanges(argument, [], []);
+    const changes = isPlainJson(argument, false) ? [] : findChanges(argument, [], []);
     if (!this.schema) {
       if (changes[0]) throw this.#changed(changes[0]);
       return { value: argument };

@@ -30,6 +30,15 @@ describe("records, topics and errors", () => {
     assert.deepEqual(await values(client, "spaced"), [[big]]);
   });
 
+  test("large integers are found behind escaped quotes and under any name, and Dates are written as text", async () => {
+    const [big, micros] = [2n ** 60n + 1n, 1_799_416_555_000_000];
+    const value = { a: `\\", ${big}, \\\\`, b: big, c: ["\\", big, `"[${big}]`, micros, -big], ["__proto__"]: big };
+    await client.publish("escaped", value);
+    await client.publish("escaped", { at: new Date(0), list: [new Date(1)] });
+    assert.deepEqual(await values(client, "escaped"), [value, { at: "1970-01-01T00:00:00.000Z", list: ["1970-01-01T00:00:00.001Z"] }]);
+    await assert.rejects(client.publish("escaped", { at: new Date(NaN) }), /invalid Date/);
+  });
+
   test("keys, headers and timestamps survive", async () => {
     const bytes = new Uint8Array([255, 0]);
     const rawHeaders = [["a", "1"], ["b", bytes], ["a", "ü"]];
