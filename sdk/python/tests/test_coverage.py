@@ -27,7 +27,7 @@ def reads(*parameters):
 # By reason: operations, `operation?parameter` and `operation.field`.
 LEFT_OUT = {
     "The command and the console serve operators.": "list_queues delete_queue reset_queue get_backlog get_queue_history get_queue_report trim_partition put_queue?if_preview",
-    "Another route or field does the same.": "publish get_key get_record produce?partition acquire?max acquire?lock acquire?wait acquire.topics",
+    "Another route or field does the same.": "publish get_key get_record produce?partition acquire?max acquire?limit acquire?lock acquire?wait acquire.topics",
     "It only gets a warning. The clients set the field of the body.": "acquire?timeout",
     "Idempotency keys prevent duplicates.": "new_producer produce.producer produce?pilgrimage-producer-id produce?pilgrimage-producer-epoch produce?pilgrimage-producer-sequence",
     "A write returns only once it is durable.": "produce?acks",
