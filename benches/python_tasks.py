@@ -6,6 +6,7 @@ with `submit_many` or a `group`, and then reads every result. A task returns its
 `short` has 2,000 tasks of 100 B, `large` 100 of 1 MB, and `long` 10 that take a second, so that two a second is the limit.
 In `children`, it submits one parent, which spawns 10,000 tasks of 10 B, or in Celery replaces itself with a chord. The last step
 reads every result, and returns them. The time is from that submit to that result.
+In `latency`, it submits 500 tasks of 100 B one at a time, and waits for each result.
 
 Every turn starts a new server. CPU times are for each task. Memory is the PSS of all the worker's processes at the end.
 """
@@ -35,7 +36,8 @@ from peers import valkey
 
 LOAD = REPOSITORY / "benches/python_task_load"
 # The number of tasks, their bytes, and the seconds that each takes.
-CASES = {"short": (2000, 100, 0), "large": (100, 1_000_000, 0), "long": (10, 100, 1), "children": (10_000, 10, 0)}
+CASES = {"short": (2000, 100, 0), "large": (100, 1_000_000, 0), "long": (10, 100, 1), "children": (10_000, 10, 0), "latency": (500, 100, 0)}
+FUNCTIONS = {"children": "spawn", "latency": "round_trip"}
 WORKERS = {
     "on_pilgrimage": ["-m", "pilgrimage", "work", "on_pilgrimage:app", "--processes", "2"],
     "on_celery": ["-m", "celery", "--app", "on_celery", "worker", "--concurrency", "2"],
@@ -65,7 +67,7 @@ def pss_mebibytes(pid: int) -> float:
 
 
 def turn(start_server: Callable[[], Server], module: str, python: str, case: str) -> Figures:
-    count, command = CASES[case][0], [python, "caller.py", module, "spawn" if case == "children" else "submit", *map(str, CASES[case])]
+    count, command = CASES[case][0], [python, "caller.py", module, FUNCTIONS.get(case, "submit"), *map(str, CASES[case])]
     with start_server() as server:
         # The compiler's memory must not count.
         with started([python, "-c", f"import {module}"], server) as compiler:
@@ -75,14 +77,14 @@ def turn(start_server: Callable[[], Server], module: str, python: str, case: str
             children = descendants(worker.pid)
             processes = {"Server": [server.pid], "Caller": [caller.pid], "Parent": [worker.pid], "Children": children}
             before = {name: sum(map(process_cpu_seconds, pids)) for name, pids in processes.items()}
-            submitting, whole = json.loads(line_of(caller))
+            first, whole = json.loads(line_of(caller))
             cpu = {f"{name} CPU, µs": 1e6 * (sum(map(process_cpu_seconds, pids)) - before[name]) / count for name, pids in processes.items()}
             # The caller shares libraries with the worker, and would lower its PSS.
             caller.kill()
             os.waitid(os.P_PID, caller.pid, os.WEXITED | os.WNOWAIT)
             memory = sum(map(pss_mebibytes, [worker.pid, *children]))
-    submitted = {} if case == "children" else {"Submitted/s": count / submitting}
-    return submitted | {"Tasks/s": count / whole, "Worker's memory, MiB": memory} | cpu
+    own = {"children": {}, "latency": {"p50, ms": 1000 * first}}.get(case, {"Submitted/s": count / first})
+    return own | {"Tasks/s": count / whole, "Worker's memory, MiB": memory} | cpu
 
 
 def our_turn(build: str, python: str, case: str) -> Figures:

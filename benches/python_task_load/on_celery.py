@@ -37,3 +37,7 @@ def submit(calls: list[tuple[str, float]]) -> Callable[[], list[str]]:
     """Returns a function that waits for the results."""
     results = group(echo.s(*call) for call in calls).apply_async()
     return lambda: results.get(timeout=120)
+
+
+def round_trip(value: str, seconds: float) -> str:
+    return echo.delay(value, seconds).get(timeout=120)

@@ -36,3 +36,7 @@ def submit(calls: list[tuple[str, float]]) -> Callable[[], list[str]]:
     """Returns a function that waits for the results."""
     handles = echo.submit_many(calls)
     return lambda: echo.results(handles, wait=120)
+
+
+def round_trip(value: str, seconds: float) -> str:
+    return echo.submit(value, seconds).result(wait=120)
