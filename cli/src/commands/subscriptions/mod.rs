@@ -113,8 +113,8 @@ enum Action {
     Attempts {
         /// The subscription's name.
         name: GroupName,
-        /// Only the attempts of this message: TOPIC/PARTITION:OFFSET, or its job's id.
-        #[arg(long)]
+        /// Only the attempts of this message. Its job's id works too.
+        #[arg(long, value_name = "TOPIC/PARTITION:OFFSET")]
         message: Option<Address>,
         /// Only the failed attempts.
         #[arg(long)]
