@@ -76,7 +76,7 @@ fn the_packages_are_built_in_an_ignored_directory_and_attached_with_checksums() 
     // In place of `.ci/build-dist`.
     run("cargo");
     let built = run(&script("Build the archive and the wheel"));
-    assert_eq!(built.lines().count(), 2, "{built}");
+    assert_eq!(built.lines().count(), 3, "{built}");
     run(&script("Build the archive for macOS"));
     let name = "pilgrimage-v0.1.0-aarch64-apple-darwin";
     let macos = format!("dist/{name}.tar.gz");
@@ -94,11 +94,12 @@ fn the_packages_are_built_in_an_ignored_directory_and_attached_with_checksums() 
         .lines()
         .filter_map(|word| word.strip_prefix("./"))
         .collect();
-    let expected: Vec<String> = ["dist/client.tgz", &macos]
+    let mut expected: Vec<String> = ["dist/client.tgz", &macos]
         .into_iter()
         .chain(built.lines())
         .map(|path| path.strip_prefix("dist/").unwrap())
         .flat_map(|name| [name.to_owned(), format!("{name}.sha256")])
         .collect();
+    expected.sort();
     assert_eq!(attached, expected);
 }
