@@ -204,14 +204,6 @@ fn unreadable(
                 store.name
             ),
         ),
-        StoreError::SecondPassword => source.error(
-            password_name,
-            format!(
-                "does not decrypt all of {}; if it is right, a key has a password of its own, so give both the same with \
-                 `keytool -importkeystore -srckeystore OLD -srcalias NAME -srckeypass KEY_PASSWORD -destkeystore new.p12 -destkeypass NEW -deststorepass NEW`",
-                store.name
-            ),
-        ),
         StoreError::Format => source.error(
             store.name,
             format!("is not JKS, PKCS12 or PEM with a supported encryption; {CONVERSION}"),

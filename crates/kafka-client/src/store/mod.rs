@@ -17,8 +17,6 @@ pub(crate) use identity::certify;
 pub(crate) enum StoreError {
     /// The password is wrong or missing.
     Password,
-    /// The password passes the integrity check of PKCS12, if there is one, but does not decrypt all of it.
-    SecondPassword,
     /// The store is corrupt, or its format or its encryption is not supported.
     Format,
 }

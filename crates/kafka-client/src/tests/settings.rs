@@ -223,9 +223,9 @@ fn an_unusable_setting_is_named_with_its_remedy() {
         ),
         (
             SSL,
-            "ssl.keystore.location=two-passwords.p12\nssl.keystore.password=store-secret\nssl.key.password=key-secret",
-            "ssl.keystore.password",
-            "-srckeypass",
+            "ssl.keystore.location=two-passwords.p12\nssl.keystore.password=store-secret",
+            "ssl.key.password",
+            "missing or wrong",
         ),
         (SSL, "ssl.ca.location=make", "ssl.ca.location", "keytool"),
         (

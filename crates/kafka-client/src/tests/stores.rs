@@ -1,7 +1,7 @@
 //! Stores that keytool and OpenSSL wrote.
 
 use rcgen::{CertificateParams, CertifiedIssuer, DnType, KeyPair};
-use rustls::{RootCertStore, SignatureScheme};
+use rustls::RootCertStore;
 
 use super::{fixture, read};
 use crate::store::{Store, StoreError, certify};
@@ -18,6 +18,7 @@ fn every_format_gives_the_same_key_and_certificates() {
     for (name, password, expected) in [
         ("keystore.jks", "key-secret", &chain[..]),
         ("keystore.p12", "store-secret", &chain),
+        ("two-passwords.p12", "key-secret", &chain),
         ("legacy.p12", "store-secret", &chain),
         ("encrypted-key.pem", "key-secret", &[]),
         ("des3-key.pem", "key-secret", &[]),
@@ -121,7 +122,8 @@ fn of_several_keys_the_broker_gets_the_valid_one_whose_issuer_it_names() {
         let names = roots.subjects();
         let names = Vec::from_iter(names.iter().map(|it| it.as_ref()));
         let resolver = &settings.0.tls.as_ref().unwrap().client_auth_cert_resolver;
-        let chosen = resolver.resolve(&names, &[SignatureScheme::ECDSA_NISTP256_SHA256]);
+        let algorithms = pilgrimage_tls::provider().signature_verification_algorithms;
+        let chosen = resolver.resolve(&names, &algorithms.supported_schemes());
         chosen.map_or(Vec::new(), |it| it.cert.clone())
     };
     let (for_kafka, first) = (
