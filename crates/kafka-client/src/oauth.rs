@@ -42,7 +42,7 @@ pub(crate) enum Tokens {
 pub(crate) struct Token {
     pub(crate) text: String,
     /// Whether it was cached, so that a new one may succeed where it fails.
-    pub(crate) is_reused: bool,
+    is_reused: bool,
 }
 
 impl Bearer {
@@ -61,11 +61,16 @@ impl Bearer {
         format!("n,,\x01auth=Bearer {}\x01{extensions}\x01", token.text)
     }
 
-    /// Forgets a token that a broker has refused.
-    pub(crate) async fn discard(&self, token: &Token) {
-        if let Tokens::Endpoint(endpoint) = &self.tokens {
-            let mut cached = endpoint.cached.lock().await;
-            cached.take_if(|it| it.text == token.text);
+    /// Forgets a token that a broker has refused. Returns a transient error if a new one may succeed.
+    pub(crate) async fn discard(&self, token: &Token, why: &str) -> Result<(), Error> {
+        let Tokens::Endpoint(endpoint) = &self.tokens else {
+            return Ok(());
+        };
+        let mut cached = endpoint.cached.lock().await;
+        cached.take_if(|it| it.text == token.text);
+        match token.is_reused {
+            true => Err(endpoint.failed(format!("a broker refused the last one: {why}"), true)),
+            false => Ok(()),
         }
     }
 }
