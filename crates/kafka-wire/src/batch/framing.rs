@@ -15,7 +15,7 @@ const BLOCK_CHECKSUMS: u8 = 1 << 4;
 const CONTENT_SIZE: u8 = 1 << 3;
 const CONTENT_CHECKSUM: u8 = 1 << 2;
 /// Version 1 with independent blocks, their size of 64 KiB, and the checksum of those two bytes.
-const LZ4_DESCRIPTOR: &[u8] = &[1 << 6 | INDEPENDENT_BLOCKS, 0x40, 0x82];
+pub(super) const LZ4_DESCRIPTOR: &[u8] = &[1 << 6 | INDEPENDENT_BLOCKS, 0x40, 0x82];
 /// Just below 64 KiB, the compressor needs a table of half the size.
 const LZ4_BLOCK_BYTES: usize = 65_000;
 /// Marks the length of a block that is not compressed.

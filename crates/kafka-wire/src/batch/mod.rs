@@ -13,6 +13,7 @@
 mod checksum;
 mod compression;
 mod framing;
+mod message_set;
 mod records;
 mod writer;
 
@@ -20,6 +21,7 @@ use bytes::{Buf, Bytes};
 
 pub use checksum::PayloadCrc;
 pub use compression::Compression;
+pub use message_set::{ConvertedMessages, convert_messages, is_message_set};
 pub use records::{Header, Headers, Record, RecordIter, Records};
 pub use writer::{BatchWriteError, BatchWriter};
 
@@ -76,6 +78,9 @@ pub enum BatchError {
     /// The batch has another format, such as the message sets from before Kafka 0.11.
     #[error("record format version {0} is not supported, only version 2 (Kafka 0.11 and later)")]
     Magic(u8),
+    /// A message of such a set is invalid, for this reason.
+    #[error("a message of the format from before Kafka 0.11 is invalid: {0}")]
+    Message(&'static str),
     /// The checksum does not match.
     #[error("the record batch has checksum {stored:#010x}, but its bytes have {computed:#010x}")]
     Checksum {
@@ -127,6 +132,7 @@ impl BatchError {
             Self::TooLarge(_) => ErrorCode::MESSAGE_TOO_LARGE,
             Self::Truncated { .. }
             | Self::Magic(_)
+            | Self::Message(_)
             | Self::Decompress(..)
             | Self::Count(_)
             | Self::Record(..)
