@@ -1,7 +1,7 @@
-"""The troubles of groups, subscriptions and schedules, and those that they share with queues."""
+"""The troubles of groups, subscriptions, schedules and mirrors, and those that they share with queues."""
 
 from confluent_kafka import Producer
-from harness import TIMEOUT, Node, wait_for
+from harness import BINARY, TIMEOUT, Node, Process, properties, wait_for
 from prometheus import Prometheus
 from scenarios import scenario
 from traffic import acquire, put, repeat
@@ -43,3 +43,17 @@ def a_transaction_stays_open() -> None:
     prometheus.clears("QueueStuck", "QueueHasNoWorker", "QueueHasTooFewWorkers")
     node.cli("transaction", "abort", "hung")
     prometheus.clears("BlockedByTransaction")
+
+
+@scenario("soak", "MirrorNotCopying")
+def the_command_that_fills_a_mirror_dies() -> None:
+    origin, node = Node("origin"), Node()
+    origin.produce("orders", ["first"])
+    command = [BINARY, "--url", node.url, "mirror", "run", "orders", "--from", properties("client", {"bootstrap.servers": origin.address})]
+    copier, prometheus = Process("copier", command), Prometheus([node])
+    prometheus.wait_for("the command's report", lambda: prometheus.query('pilgrimage_mirror_state{state="copying"}'))
+    prometheus.clears("MirrorNotCopying")
+    copier.kill()
+    prometheus.fires("MirrorNotCopying", topic="orders")
+    copier.start()
+    prometheus.clears("MirrorNotCopying")

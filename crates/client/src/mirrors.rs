@@ -8,8 +8,8 @@ use reqwest::header::CONTENT_TYPE;
 
 use super::{Client, ClientError};
 use pilgrimage_api::v1::{
-    KAFKA_BATCHES, Mirror, MirrorAppended, MirrorList, MirrorMove, MirrorPartition, MovedGroup,
-    NewMirror,
+    KAFKA_BATCHES, Mirror, MirrorAppended, MirrorChanges, MirrorList, MirrorMove, MirrorPartition,
+    MirrorReports, MovedGroup, NewMirror,
 };
 use pilgrimage_core::types::{Partition, TopicName};
 
@@ -76,6 +76,43 @@ impl Client {
                 .body(batches)
         });
         call.json().await
+    }
+
+    /// What the commands that copy have last reported, on all mirrors or on one.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn mirror_reports(
+        &self,
+        topic: Option<&TopicName>,
+    ) -> Result<MirrorReports, ClientError> {
+        let call = self.request(Method::GET, "/v1/mirror-reports");
+        let call = call.with(|request| request.query(&[("topic", topic)]));
+        call.json().await
+    }
+
+    /// Stores these reports. Those on mirrors that have moved or were deleted are ignored.
+    ///
+    /// # Errors
+    /// `conflict` below cluster level 10; any [`ClientError`].
+    pub async fn report_mirrors(&self, reports: &MirrorReports) -> Result<(), ClientError> {
+        let call = self.request(Method::POST, "/v1/mirror-reports");
+        let call = call.with(|request| request.json(reports));
+        call.repeatable(true).answer().await.map(drop)
+    }
+
+    /// Notes where a mirror will differ from its origin.
+    ///
+    /// # Errors
+    /// `conflict` below cluster level 10; any [`ClientError`].
+    pub async fn note_mirror_changes(
+        &self,
+        topic: &TopicName,
+        changes: &MirrorChanges,
+    ) -> Result<(), ClientError> {
+        let call = self.request(Method::POST, &format!("/v1/topics/{topic}/mirror/changes"));
+        let call = call.with(|request| request.json(changes));
+        call.repeatable(true).answer().await.map(drop)
     }
 
     /// Commits the offsets that a group has at the mirror's origin, and notes that it has moved.

@@ -13,8 +13,8 @@ use crate::extract::{
     Json, OptionalJson, Params, PathPartition, Topic, group_name, media_type, not_taken,
 };
 use pilgrimage_api::v1::{
-    KAFKA_BATCHES, Mirror, MirrorAppended, MirrorList, MirrorMove, MirrorPartition, MovedGroup,
-    NewMirror, Problem,
+    KAFKA_BATCHES, Mirror, MirrorAppended, MirrorChanges, MirrorList, MirrorMove, MirrorPartition,
+    MirrorReports, MovedGroup, NewMirror, Problem,
 };
 use pilgrimage_broker::{MirrorError, kafka_group_name};
 use pilgrimage_core::auth::{Operation, Resource};
@@ -158,6 +158,73 @@ pub(crate) async fn append_to_mirror(
     let (appended, decompressed) = appended.await?;
     app.count_written(|| decompressed);
     Ok(axum::Json(appended))
+}
+
+/// Selects the reports to list.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct ReportParams {
+    /// Only this topic's.
+    topic: Option<String>,
+}
+
+/// Tells how the copy of each mirror is doing, by the last report of `pilgrimage mirror run`.
+#[utoipa::path(get, path = "/v1/mirror-reports", tag = "Mirrors",
+    params(ReportParams),
+    responses((status = 200, body = MirrorReports)))]
+pub(crate) async fn list_mirror_reports(
+    app: AdmittedApp,
+    caller: Caller,
+    Params(params): Params<ReportParams>,
+) -> axum::Json<MirrorReports> {
+    let is_listed = |name: &TopicName| {
+        params.topic.as_ref().is_none_or(|it| it == name.as_str())
+            && caller.sees(Resource::Topic(name.clone()))
+    };
+    axum::Json(MirrorReports {
+        reports: app.mirrors.reports(&is_listed).await,
+        next_within_ms: None,
+    })
+}
+
+/// Reports how the copies of some mirrors are doing.
+///
+/// It needs `alter` on each of them. Reports on mirrors that have moved or were deleted are ignored.
+#[utoipa::path(post, path = "/v1/mirror-reports", tag = "Mirrors",
+    request_body(content = MirrorReports),
+    responses(
+        (status = 204, description = "The reports are stored"),
+        (status = 409, description = "The cluster level is below 10", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn report_mirrors(
+    app: AdmittedApp,
+    caller: Caller,
+    Json(given): Json<MirrorReports>,
+) -> Result<StatusCode, ApiError> {
+    for report in &given.reports {
+        let topic = Resource::Topic(TopicName::try_from(report.topic.as_str())?);
+        caller.require(Operation::Alter, topic).await?;
+    }
+    app.mirrors.report(&given).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Notes where a mirror will differ from its origin. Its report lists that for good.
+#[utoipa::path(post, path = "/v1/topics/{topic}/mirror/changes", tag = "Mirrors",
+    params(("topic" = String, Path, description = "Name of the topic")),
+    request_body(content = MirrorChanges),
+    responses(
+        (status = 204, description = "The changes are noted"),
+        (status = 409, description = "The topic is no mirror or has moved, or the cluster level is below 10", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn note_mirror_changes(
+    app: AdmittedApp,
+    Topic(topic): Topic,
+    Json(given): Json<MirrorChanges>,
+) -> Result<StatusCode, ApiError> {
+    app.mirrors.note_changes(&topic, &given.changes).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Gives a group the offsets that it has at the origin of a mirror.

@@ -225,6 +225,14 @@ impl Subscriptions {
         }
         if is_new {
             Definition::check_count(catalog)?;
+            if let Some(letters) = definition
+                .dead_letter_topic()
+                .and_then(|it| self.node.find_topic(&it))
+            {
+                letters
+                    .check_writable()
+                    .map_err(|error| conflict(format!("dead letters: {error}")))?;
+            }
         }
         let settings = definition.settings.with(patch)?;
         if let Some(user) = user {

@@ -54,6 +54,7 @@ impl UserSources<'_> {
             user.authorize_creation(&self.sources.topics, &topic)
                 .await?;
         }
+        self.sources.topics.check_target(&topic).await?;
         Ok(topic)
     }
 

@@ -66,12 +66,14 @@ def append_to_mirror(world: World, before: int, after: int, stride: int, gzip: b
 
 @operation(0)
 def move_mirror(world: World) -> None:
-    """A stray write is refused until then. Does nothing if `orders` is no mirror."""
+    """A stray write and a deletion are refused until then. Does nothing if `orders` is no mirror."""
     if not world.mirror_id:
         return
     [stray] = new_records(world, "orders")
     stray.outcome = Outcome.REFUSED
     with suppress(Refused):
         require(False, "a mirror accepted a stray write", post(world.http, [stray]))
+    with suppress(Refused):
+        require(False, "a mirror was deleted without force", world.http.call("DELETE", "/v1/topics/orders"))
     world.http.call("POST", "/v1/topics/orders/mirror/move", {"ends": [copied_end(world, world.http)]})
     world.mirror_id = None

@@ -52,7 +52,7 @@ def create_topic(world: World, partitions: int = 1, replicas: int = 3, is_mirror
     """Creates `orders`, after deleting it if it exists."""
     world.join_writer()
     world.cluster.heal()
-    world.http.find("DELETE", "/v1/topics/orders")
+    world.http.find("DELETE", "/v1/topics/orders" + "?force=true" * bool(world.mirror_id))
     world.cluster.await_metadata()
     settings |= SMALL_SEGMENTS | {"partitions": partitions, "replication_factor": min(replicas, len(world.cluster.nodes))}
     world.mirror_id, world.mirror_end = None, 0

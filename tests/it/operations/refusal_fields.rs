@@ -25,7 +25,7 @@ async fn assert_refusals(
 }
 
 #[tokio::test]
-async fn a_mirror_with_a_moved_group_is_deleted_only_by_force() {
+async fn a_mirror_is_deleted_only_by_force_unless_it_has_stopped_and_no_group_has_moved() {
     let node = Node::start().await;
     let api = Api::of(&node);
     for (topic, has_group, has_moved) in
@@ -34,6 +34,14 @@ async fn a_mirror_with_a_moved_group_is_deleted_only_by_force() {
         let mirror = format!("/v1/topics/{topic}/mirror");
         api.put(&mirror, json!({"origin": {"cluster_id": "kafka"}}))
             .await;
+        let path = format!("/v1/topics/{topic}");
+        api.caller.delete(&path).await.failed(409, "--force");
+        let id = api.caller.get(&path).await.field("id");
+        let report = json!({"topic": topic, "id": id, "partitions": [{"state": "stopped"}]});
+        let reported = api
+            .caller
+            .post("/v1/mirror-reports", json!({"reports": [report]}));
+        reported.await.success();
         if has_group {
             let group = json!({"group": "billing", "offsets": [{"partition": 0, "offset": 0}]});
             api.post(&format!("{mirror}/groups"), group).await;

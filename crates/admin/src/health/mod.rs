@@ -3,6 +3,7 @@
 pub(super) mod consumers;
 mod damage;
 pub(super) mod incomplete_restore;
+pub(super) mod mirrors;
 pub(super) mod misplaced_keys;
 pub(super) mod object_store;
 pub(super) mod racks;

@@ -46,6 +46,8 @@ pub enum FindingKind {
     Consumer,
     /// A subscription's endpoint, which is no fault of the cluster.
     Endpoint,
+    /// A mirror of a Kafka topic that is not being copied.
+    Mirror,
     /// The node names no kind, as up to version 0.6.0, or one that this version does not know.
     #[default]
     #[serde(other)]

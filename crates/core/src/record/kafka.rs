@@ -5,7 +5,9 @@ mod mirrored;
 mod produced;
 mod uncompressed;
 
-pub use mirrored::{Conversion, Converted, Unstorable, mirrored_checksum, mirrored_timestamp};
+pub use mirrored::{
+    Conversion, Converted, Unstorable, mirrored_checksum, mirrored_timestamp, storable,
+};
 pub use produced::{Payload, ProducedBatch};
 pub(super) use uncompressed::{Formats, put_own_records, split_uncompressed};
 

@@ -264,6 +264,14 @@ declare! {
         /// Requests: `accepted`, `duplicate`, `unverified`, `unknown` (no such source) or `failed` (verified, but not stored).
         SOURCE_REQUESTS: counter "pilgrimage_source_requests_total" [result];
     }
+    "Mirrors" {
+        /// 1 for the state of a mirror that has not moved.
+        MIRROR_STATE: gauge "pilgrimage_mirror_state" [topic, state], "state" => "from_kafka.md#watching-the-copy";
+        /// Kafka's offsets that are not copied, while a command copies.
+        MIRROR_LAG: gauge "pilgrimage_mirror_lag" [topic, partition];
+        /// Time since the copy last advanced, or was complete.
+        MIRROR_IDLE_SECONDS: gauge "pilgrimage_mirror_idle_seconds" [topic, partition];
+    }
     "Caps" {
         /// Objects that the caller may see and a cap has left out.
         METRICS_OMITTED: gauge "pilgrimage_metrics_omitted" [kind];

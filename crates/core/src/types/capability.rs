@@ -46,6 +46,7 @@ capabilities! {
     10 JobTerms         "Unique jobs, expiry and children: the salt of names, the scans for terms, and the records that lead to a job's successor."
     10 KeptAppendTimes  "Compacted batches that say that all their records have the append time of their header."
     10 LetterSources    "The topics whose dead letters or results a topic holds, and the request that finds those of earlier ones."
+    10 MirrorReports    "What the command that fills a mirror has last reported, and the records that it has skipped or changed."
     10 OrderedGrowth    "The request for the queues with `key_ordered` that keep a topic from growing."
     10 Priorities       "The mark of a priority's topic, what follows from it in the metadata, and the request whether a queue takes that priority."
     10 RejectedStacks   "The request that rejects jobs once their stack traces have room."

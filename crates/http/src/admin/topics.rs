@@ -222,7 +222,7 @@ pub(crate) async fn patch_topic(
     params(("topic" = String, Path, description = "Name of the topic"), DeleteParams),
     responses(
         (status = 204, description = "The topic is deleted"),
-        (status = 409, description = "It is a mirror whose moved groups would lose their offsets, and `force` is not set", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "It is a mirror that has moved groups or has not stopped, and `force` is not set", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn delete_topic(
     app: AdmittedApp,
@@ -232,9 +232,6 @@ pub(crate) async fn delete_topic(
 ) -> Result<StatusCode, ApiError> {
     let step = Step::new(DryRunAction::Delete, "topic", name.as_str());
     step.check_preview(&app, &caller, params.if_preview).await?;
-    if !params.force {
-        app.mirrors.check_deletion(&name)?;
-    }
     app.topics.delete_topic_with(&name, params.force).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -147,8 +147,8 @@ impl Trial<'_> {
             self.result.losses = self.app.losses_of_topic(&topic).await?;
             self.unforced = self
                 .app
-                .mirrors
-                .check_deletion(&topic)
+                .topics
+                .check_mirror_deletion(&topic)
                 .err()
                 .map(Into::into);
         }

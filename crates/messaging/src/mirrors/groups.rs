@@ -82,24 +82,7 @@ coordinator_request!(
     confirmed
 );
 
-/// The most group names in one message.
-const NAMED_GROUPS: usize = 10;
-
 impl Mirrors {
-    /// Refuses to delete a mirror whose groups have moved, because a new copy would not bring their offsets back.
-    pub fn check_deletion(&self, name: &TopicName) -> Result<(), MirrorError> {
-        let topic = self.node.find_topic(name);
-        let entry = topic.and_then(|it| self.node.store().catalog().mirror_of(it.entry.id));
-        let Some(entry) = entry.filter(|it| it.ends.is_none() && !it.groups.is_empty()) else {
-            return Ok(());
-        };
-        let groups = Vec::from_iter(entry.groups.into_iter().take(NAMED_GROUPS)).join(", ");
-        Err(MirrorError::Conflict(format!(
-            "groups that have moved here would lose their offsets with the mirror {name}: {groups}. Stop them, note \
-             `pilgrimage group describe`, and delete it with `pilgrimage topic delete {name} --force`"
-        )))
-    }
-
     /// Commits the offsets of `moved` for the group of that `name`, and then notes that it has moved.
     #[boxed]
     pub async fn move_group(

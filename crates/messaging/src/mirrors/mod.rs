@@ -3,6 +3,7 @@
 mod append;
 mod end;
 mod groups;
+mod reports;
 
 pub(crate) use append::AppendMirrored;
 pub(crate) use end::DescribeCopy;

@@ -253,6 +253,9 @@ impl Queues {
             return Err(GroupError::Denied(super::refuse("dead_letter", why)));
         }
         if !request.only_make {
+            if let Some(letters) = letters {
+                self.topics.check_target(letters).await?;
+            }
             self.check_topic_change(queue, &change.settings.topics, start)
                 .await?;
             self.check_reminder_settings(queue, &change.settings, start, change.latest_per_key)

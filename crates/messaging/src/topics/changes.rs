@@ -383,10 +383,13 @@ impl Topics {
         self.delete_topic_with(name, false).await
     }
 
-    /// As [`delete_topic`](Self::delete_topic). With `force`, it does not wait for letters.
+    /// As [`delete_topic`](Self::delete_topic). With `force`, it does not wait for letters, and deletes a mirror too.
     #[boxed]
     pub async fn delete_topic_with(&self, name: &TopicName, force: bool) -> Result<(), TopicError> {
         let topic = self.node.existing_topic(name).await?;
+        if !force {
+            self.check_mirror_deletion(name)?;
+        }
         self.release_queues(name, topic.entry.id, force).await?;
         // The metadata deletes them with it.
         for name in self.priority_topics(name.as_str()) {

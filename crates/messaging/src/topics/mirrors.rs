@@ -1,13 +1,46 @@
-//! Creates and alters a topic in one step with the catalog entry that makes it a mirror.
+//! Creates and alters a topic in one step with the catalog entry that makes it a mirror, and guards it against users.
 
 use super::Topics;
 use super::changes::failure;
+use super::mirror_reports::StoredReport;
 use crate::objects::Purpose;
 use pilgrimage_core::types::{InvalidSettings, TopicId, TopicName, TopicPatch};
 use pilgrimage_metadata::{ApplyError, CatalogEdit, Command, Rejected, TopicChange, TopicEntry};
 use pilgrimage_node::node::{CatalogError, Topic, TopicError};
 
+/// The most group names in one message.
+const NAMED_GROUPS: usize = 10;
+
 impl Topics {
+    /// Refuses to delete a mirror, unless it has stopped and no group has moved to it: then a new copy is the remedy.
+    pub fn check_mirror_deletion(&self, name: &TopicName) -> Result<(), TopicError> {
+        let catalog = self.node.store().catalog();
+        let mirror = self.node.find_topic(name).filter(|it| it.is_mirror);
+        let Some((id, entry)) =
+            mirror.and_then(|it| Some((it.entry.id, catalog.mirror_of(it.entry.id)?)))
+        else {
+            return Ok(());
+        };
+        let effect = if !entry.groups.is_empty() {
+            let groups = Vec::from_iter(entry.groups.into_iter().take(NAMED_GROUPS)).join(", ");
+            format!(
+                "the groups that have moved here would lose their offsets with it: {groups}. Stop them, and note \
+                 `pilgrimage group describe`"
+            )
+        } else if StoredReport::of(&catalog, id).is_some_and(|it| it.has_stopped()) {
+            return Ok(());
+        } else {
+            "a new copy would lack the records that Kafka has deleted since".into()
+        };
+        Err(TopicError::KeptMirror(name.clone(), effect))
+    }
+
+    /// Refuses to make a mirror the target of something that writes later, such as a source or dead letters.
+    pub async fn check_target(&self, name: &TopicName) -> Result<(), TopicError> {
+        let topic = self.node.known_topic(name).await?;
+        topic.map_or(Ok(()), |it| it.check_writable())
+    }
+
     /// Returns false, and changes nothing, if there is a topic of that name.
     pub(crate) async fn create_mirror(
         &self,

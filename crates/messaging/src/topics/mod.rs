@@ -4,6 +4,7 @@ mod changes;
 pub(crate) mod growth;
 mod health;
 pub(crate) mod letters;
+pub(crate) mod mirror_reports;
 mod mirrors;
 mod priorities;
 mod rehearsal;

@@ -101,6 +101,7 @@ impl Writer {
             return Ok(Some(self.node.options().defaults.max_record_bytes));
         }
         let topic = self.node.existing_topic(name).await?;
+        topic.check_writable()?;
         let has_rules = topic.cleanup.compacts() || self.enforcement.has_schema(topic.entry.id);
         Ok((!has_rules).then_some(topic.entry.settings.max_record_bytes))
     }

@@ -165,6 +165,11 @@ pub enum TopicError {
     /// The change would drop or reorder unfinished messages as a side effect.
     #[error("{0}, or use --force (force=true) to accept that")]
     NeedsForce(InvalidSettings),
+    /// Deleting this mirror would have that effect.
+    #[error(
+        "topic {0} is a mirror of a Kafka topic, and {1}. To delete it all the same, run `pilgrimage topic delete {0} --force`"
+    )]
+    KeptMirror(TopicName, String),
 }
 
 impl TopicError {
@@ -174,7 +179,7 @@ impl TopicError {
             Self::NotFound(_) => Code::TopicNotFound,
             Self::Partition(_) => Code::PartitionNotFound,
             Self::Exists(_) => Code::TopicExists,
-            Self::Mirror(_) | Self::NeedsForce(_) => Code::Conflict,
+            Self::Mirror(_) | Self::KeptMirror(..) | Self::NeedsForce(_) => Code::Conflict,
             Self::InvalidName(_) | Self::Reserved(_) => Code::InvalidName,
             Self::MemoryPressure(_) | Self::Uncopied(_) => Code::Overloaded,
             Self::Settings(_) => Code::InvalidSettings,

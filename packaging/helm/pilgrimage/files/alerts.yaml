@@ -271,6 +271,13 @@ groups:
         annotations:
           summary: "The subscription {{ $labels.subscription }} sends nothing until you resume it."
           runbook_url: src/docs/troubleshooting.md#a-customers-endpoint-fails
+      - alert: MirrorNotCopying
+        expr: max by (job, topic) (pilgrimage_mirror_state{job="pilgrimage",state!~"copying|unknown"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Records of Kafka do not arrive in the mirror {{ $labels.topic }}. `pilgrimage mirror status` says why."
+          runbook_url: src/docs/from_kafka.md#watching-the-copy
       - alert: ScheduleSkipped
         expr: >-
           increase(pilgrimage_schedule_skipped_total{job="pilgrimage"}[1h]) > 0

@@ -59,6 +59,7 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /v1/groups", &[], OK),
     ("GET /v1/kafka/transactions", &[], OK),
     ("GET /v1/mirrors", &[], OK),
+    ("GET /v1/mirror-reports", &[], OK),
     ("GET /v1/queues", &[], OK),
     ("GET /v1/schedules", &[], OK),
     ("GET /v1/sources", &[], OK),
@@ -94,8 +95,11 @@ const ROUTES: &[(&str, &[&str], u16)] = &[
     ("GET /v1/topics/{topic}/partitions/{partition}/mirror", &["read topic"], 404),
     ("POST /v1/topics/{topic}/partitions/{partition}/mirror", &["write topic", "alter topic"], 415),
     ("POST /v1/topics/{topic}/mirror/groups", &["alter topic", "read group"], 409),
+    ("POST /v1/mirror-reports", &["alter topic"], OK),
+    ("POST /v1/topics/{topic}/mirror/changes", &["alter topic"], 409),
     ("POST /v1/topics/{topic}/mirror/move", &["alter topic"], 409),
     ("POST /v1/dry-run", &["alter topic"], OK),
+    ("POST /v1/dry-run/compare", &["describe topic"], OK),
     ("POST /v1/dry-run/impact", &["describe topic"], OK),
     ("POST /v1/tokens", &["read topic"], OK),
     ("POST /v1/transactions", &["write topic"], OK),
@@ -395,6 +399,10 @@ fn body(route: &str) -> Value {
             json!({"letters": [{"partition": 0, "offset": 0}]})
         }
         (_, "task-schedules") => json!({"schedules": []}),
+        (_, "mirror-reports") => {
+            json!({"reports": [{"topic": "orders", "id": "", "partitions": []}]})
+        }
+        (_, "changes") => json!({"changes": []}),
         (_, "mirror") => json!({"origin": {"cluster_id": "kafka"}}),
         (_, "groups") => json!({"group": "billing", "offsets": []}),
         (_, "replay") => json!({"since": "earliest"}),

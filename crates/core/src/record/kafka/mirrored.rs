@@ -219,8 +219,11 @@ impl Progress<'_> {
 }
 
 /// The record as ours. Kafka has accepted it, so only the limits of the log apply, and not those of the topic.
+///
+/// # Errors
+/// Why it cannot be stored.
 #[inline]
-fn storable(record: wire::Record<'_>, buffer: &Bytes) -> Result<Record, String> {
+pub fn storable(record: wire::Record<'_>, buffer: &Bytes) -> Result<Record, String> {
     let timestamp = Some(mirrored_timestamp(record.timestamp));
     let record = Record {
         timestamp,

@@ -1,6 +1,7 @@
 //! `GET /metrics`. An unknown value has no series, a counter counts only events, and a cap says what it left out.
 
 mod consumers;
+mod mirrors;
 mod node;
 mod queues;
 mod scrape;
@@ -46,6 +47,7 @@ pub(crate) async fn metrics(app: AdmittedApp, caller: Caller) -> impl IntoRespon
         node::put(&mut scrape, &app).await;
     }
     topics::put(&mut scrape, &app, &caller);
+    mirrors::put(&mut scrape, &app, &caller);
     consumers::put_health(&mut scrape, &app, &caller);
     consumers::put_waits(&mut scrape, &app, &caller);
     queues::put_wait_times(&mut scrape, &app, &caller);
