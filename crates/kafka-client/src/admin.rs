@@ -1,12 +1,12 @@
-//! Describes a cluster: its topics, their offsets and settings, its groups and its ACLs.
+//! Describes a cluster: its topics, their offsets and settings, and its groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use pilgrimage_kafka_wire::messages::{
-    DescribeAclsRequest, DescribeConfigsRequest, DescribeConfigsRequestResource,
-    DescribeConfigsResponseConfig, ListOffsetsRequest, ListOffsetsRequestPartition,
-    ListOffsetsRequestTopic, MetadataRequest, MetadataResponse,
+    DescribeConfigsRequest, DescribeConfigsRequestResource, DescribeConfigsResponseConfig,
+    ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsRequestTopic, MetadataRequest,
+    MetadataResponse,
 };
 use pilgrimage_kafka_wire::{ApiKey, ErrorCode, RequestBody};
 use uuid::Uuid;
@@ -223,17 +223,6 @@ impl Admin {
         Ok(all)
     }
 
-    /// The number of ACLs, or 0 if Kafka has no authorizer.
-    pub async fn acl_count(&mut self) -> Result<usize, Error> {
-        let (link, response) = self
-            .call_any(&DescribeAclsRequest::default(), |_| true)
-            .await?;
-        if response.error_code != ErrorCode::SECURITY_DISABLED {
-            link.address.check(response.error_code, "list its ACLs")?;
-        }
-        Ok(response.resources.iter().map(|it| it.acls.len()).sum())
-    }
-
     fn link(&mut self, address: &Address) -> &mut Link {
         let entry = self.links.entry(address.clone());
         entry.or_insert_with(|| Link::new(&self.settings, address))
@@ -251,7 +240,7 @@ impl Admin {
     }
 
     /// Tries open connections, then the known brokers, then the bootstrap servers.
-    async fn call_any<R: RequestBody>(
+    pub(crate) async fn call_any<R: RequestBody>(
         &mut self,
         request: &R,
         is_ready: fn(&R::Response) -> bool,
@@ -279,7 +268,7 @@ impl Admin {
 
 impl Metadata {
     /// The address and the epoch of a partition's leader.
-    fn leader(&self, name: &str, partition: i32) -> Result<(&Address, i32), Error> {
+    pub fn leader(&self, name: &str, partition: i32) -> Result<(&Address, i32), Error> {
         let unavailable = |code| Error::Unavailable {
             topic: name.into(),
             partition,

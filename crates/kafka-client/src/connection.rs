@@ -11,6 +11,7 @@ use pilgrimage_kafka_wire::messages::{
 use pilgrimage_kafka_wire::{ApiKey, ErrorCode, RequestBody};
 use tokio::time::Instant;
 
+use crate::oauth::Bearer;
 use crate::sasl::{Login, Mechanism};
 use crate::transport::{Transport, within};
 use crate::{Address, Error, Settings, describe};
@@ -95,17 +96,31 @@ impl Connection {
     ///
     /// After an error, or if the future is dropped, every later call fails.
     pub async fn call<R: RequestBody>(&mut self, request: &R) -> Result<R::Response, Error> {
-        let response = self.call_all(std::slice::from_ref(request)).await?.pop();
+        self.call_up_to(i16::MAX, request).await
+    }
+
+    /// The same, in no later version than `most`.
+    pub async fn call_up_to<R: RequestBody>(
+        &mut self,
+        most: i16,
+        request: &R,
+    ) -> Result<R::Response, Error> {
+        let response = self
+            .call_all(most, std::slice::from_ref(request))
+            .await?
+            .pop();
         response.ok_or_else(|| self.address.malformed("a response is missing"))
     }
 
     /// Sends all requests before it reads the first response, so they must fit into the socket's buffers.
     pub(crate) async fn call_all<R: RequestBody>(
         &mut self,
+        most: i16,
         requests: &[R],
     ) -> Result<Vec<R::Response>, Error> {
         let version = self.version(R::API)?;
         let mut transport = self.take_transport(R::API, version).await?;
+        let version = version.min(most);
         let exchange = async {
             let frames = requests.iter().map(|it| transport.encode(version, it));
             let frames = frames.collect::<Result<Vec<Bytes>, _>>()?.concat();
@@ -159,7 +174,7 @@ async fn log_in(
     version: i16,
     login: &Login,
 ) -> Result<SaslAuthenticateResponse, Error> {
-    let name = login.mechanism.name();
+    let name = login.mechanism();
     let offer = transport
         .call(
             1,
@@ -182,6 +197,10 @@ async fn log_in(
             .address
             .login_failed(Some(offer.error_code), cause));
     }
+    let login = match login {
+        Login::Password(it) => it,
+        Login::Bearer(it) => return present_token(transport, version, it).await,
+    };
     let nonce = format!("{:032x}", rand::random::<u128>());
     let first = authenticate(transport, version, login.first_message(&nonce)).await?;
     if login.mechanism == Mechanism::Plain {
@@ -197,6 +216,28 @@ async fn log_in(
             "its SCRAM signature is wrong, so it does not know the password",
         )),
     }
+}
+
+async fn present_token(
+    transport: &mut Transport,
+    version: i16,
+    bearer: &Bearer,
+) -> Result<SaslAuthenticateResponse, Error> {
+    let token = bearer.token().await?;
+    let refused = ErrorCode::SASL_AUTHENTICATION_FAILED;
+    let why = match authenticate(transport, version, bearer.message(&token)).await {
+        Ok(response) if response.auth_bytes.is_empty() => return Ok(response),
+        // A challenge is always a refusal.
+        Ok(response) => String::from_utf8_lossy(&response.auth_bytes).into_owned(),
+        Err(Error::Login { cause, code, .. }) if code == Some(refused) => cause,
+        Err(error) => return Err(error),
+    };
+    let why = why.replace(&token.text, "TOKEN");
+    bearer.discard(&token, &why).await?;
+    let cause = format!(
+        "it refused the token: {why}; check the scope, the extensions, and the issuer and audience that the broker expects"
+    );
+    Err(transport.address.login_failed(Some(refused), cause))
 }
 
 async fn authenticate(

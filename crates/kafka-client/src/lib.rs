@@ -2,14 +2,18 @@
 //!
 //! [`Settings`] reads a `client.properties`, a [`Connection`] sends requests to one broker, and [`Admin`] describes a
 //! cluster. Nothing here waits to retry: the caller does, if [`Error::is_retryable`].
+#![allow(clippy::disallowed_methods, reason = "a client has only its own clock")]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod acls;
 mod address;
 mod admin;
 mod connection;
 mod error;
 mod groups;
+mod hidden;
 mod link;
+mod oauth;
 mod sasl;
 mod settings;
 mod store;
@@ -22,4 +26,5 @@ pub use admin::{Admin, Config, Leader, Metadata, Topic, Which};
 pub use connection::Connection;
 pub use error::{Error, describe, is_retryable};
 pub use groups::{Committed, Group, GroupKind};
+pub use hidden::Hidden;
 pub use settings::{Settings, SettingsError};

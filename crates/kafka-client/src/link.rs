@@ -58,7 +58,7 @@ impl Link {
                     false,
                 ),
             };
-            match connection.call_all(requests).await {
+            match connection.call_all(i16::MAX, requests).await {
                 Ok(responses) => {
                     self.connection = Some(connection);
                     return Ok(responses);

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use crate::records::{DECOMPRESSED_BYTES, packed};
 use pilgrimage_kafka_wire::messages::FetchResponseAbortedTransaction as Aborted;
-use pilgrimage_kafka_wire::{Batch, BatchError, Batches};
+use pilgrimage_kafka_wire::{Batch, BatchError, Batches, convert_messages, is_message_set};
 
 /// The key of an abort marker: version 0, and type 0.
 const ABORT: &[u8] = &[0; 4];
@@ -22,12 +23,30 @@ pub(crate) struct Committed {
     pub(crate) compacted_to: u64,
 }
 
+impl Committed {
+    /// Compaction has removed every offset that is left before `end`.
+    pub(crate) fn gap_up_to(end: u64) -> Self {
+        Self {
+            batches: Bytes::new(),
+            reached: end,
+            compacted_to: end,
+        }
+    }
+}
+
 /// Filters the `records` that were fetched at `from`. The last batch may be cut off.
 pub(crate) fn filter(
     from: u64,
     records: &Bytes,
     mut aborted: Vec<Aborted>,
 ) -> Result<Committed, BatchError> {
+    let records = &match is_message_set(records) {
+        true => {
+            let converted = convert_messages(records.clone(), DECOMPRESSED_BYTES)?;
+            packed(converted.batches, converted.was_compressed)?
+        }
+        false => records.clone(),
+    };
     aborted.sort_by_key(|it| -it.first_offset);
     let (mut aborting, mut kept) = (BTreeSet::new(), Vec::<std::ops::Range<usize>>::new());
     let (mut position, mut reached, mut compacted_to) = (0, from, 0);

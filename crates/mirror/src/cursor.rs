@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::committed::Committed;
-use crate::oversized::DECOMPRESSED_BYTES;
+use crate::records::{self, DECOMPRESSED_BYTES};
 use pilgrimage_api::v1::{MirrorPartition, MirroredRecord};
 use pilgrimage_core::record::kafka::{mirrored_checksum, mirrored_timestamp};
 use pilgrimage_kafka_wire::{BatchError, Batches};
@@ -21,8 +21,8 @@ pub(crate) const COPY_AGAIN: &str = "To copy the topic again, delete it here wit
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Stop {
     #[error(
-        "Kafka has deleted the offsets from {} to {} before they were copied. To go on without them, run with \
-         --skip-deleted. {COPY_AGAIN}",
+        "Kafka has deleted the offsets from {} to {} before they were copied. To go on without them, use \
+         `pilgrimage mirror run --skip-deleted`. {COPY_AGAIN}",
         .0.start,
         .0.end - 1
     )]
@@ -40,8 +40,19 @@ pub(crate) enum Stop {
          a tombstone may be missing. {COPY_AGAIN}"
     )]
     MissedTombstones,
-    #[error("the batch at offset {0} cannot be stored: {1}")]
+    #[error("Kafka's batch at offset {0} cannot be read: {1}")]
     Unreadable(u64, BatchError),
+    #[error(
+        "the record at offset {0} cannot be stored: {1}. To go on without such records, use `pilgrimage mirror run \
+         --skip-unstorable`"
+    )]
+    Unstorable(u64, String),
+    #[error(
+        "the record at offset {0} cannot be stored: its timestamp {1} is not a time in milliseconds between the years \
+         1970 and 9999. To give such records the timestamp 0, and keep Kafka's in a header, use `pilgrimage mirror run \
+         --zero-bad-timestamps`"
+    )]
+    Timestamp(u64, i64),
 }
 
 /// Batches for the node.
@@ -139,6 +150,11 @@ impl Cursor {
         (self.next == self.end).then_some(self.end)
     }
 
+    /// Whether the next fetch is compared with the copy.
+    pub(crate) fn is_verifying(&self) -> bool {
+        self.next < self.end
+    }
+
     /// Whether the next append starts with the offsets that the origin has deleted.
     pub(crate) fn is_late_start(&self) -> bool {
         self.end < self.next
@@ -151,7 +167,7 @@ impl Cursor {
 
     /// Takes in a fetch at [`next`](Self::next), and returns what is new in it.
     pub(crate) fn on_fetched(&mut self, fetched: Committed) -> Result<Option<Append>, Stop> {
-        if self.next < self.end {
+        if self.is_verifying() {
             self.verify(&fetched)?;
             self.next = fetched.reached.min(self.end);
         }
@@ -171,7 +187,7 @@ impl Cursor {
     }
 
     /// From the copy's last record to its end, the origin must have that record and no other. Compaction on either side
-    /// leaves only the record itself to compare, if both still have it.
+    /// leaves only the record itself to compare, if both still have it. What cannot be stored has been skipped.
     fn verify(&mut self, fetched: &Committed) -> Result<(), Stop> {
         let unreadable = |error| Stop::Unreadable(self.next, error);
         for batch in Batches::new(fetched.batches.clone()) {
@@ -179,16 +195,24 @@ impl Cursor {
             if self.end <= batch.base_offset.cast_unsigned() {
                 break;
             }
-            let records = batch.records(DECOMPRESSED_BYTES).map_err(unreadable)?;
-            for record in records.iter() {
-                let record = record.map_err(unreadable)?;
-                let (offset, time) = (record.offset.cast_unsigned(), record.timestamp);
+            let Ok(records) = batch.records(DECOMPRESSED_BYTES) else {
+                continue;
+            };
+            for record in records::each(&batch, &records).flatten() {
+                let offset = record.offset.cast_unsigned();
                 let is_same = match self.unverified.take_if(|last| last.offset == offset) {
                     Some(last) => {
-                        let time = mirrored_timestamp(time);
-                        last.checksum == mirrored_checksum(time, record.key, record.value)
+                        let time = record
+                            .timestamp
+                            .filter(|_| records::bad_timestamp(&record).is_none());
+                        last.checksum
+                            == mirrored_checksum(mirrored_timestamp(time), record.key, record.value)
                     }
-                    None => self.is_compacted || !(self.next..self.end).contains(&offset),
+                    None => {
+                        self.is_compacted
+                            || !(self.next..self.end).contains(&offset)
+                            || records::flaw(&record, &records).is_some()
+                    }
                 };
                 if !is_same {
                     return Err(Stop::Diverged(offset));
@@ -290,6 +314,10 @@ mod tests {
         assert_eq!(after(false, &[(&[5], b"x")]), Err(Stop::Diverged(5)));
         assert_eq!(after(false, &[(&[5, 6], b"a")]), Err(Stop::Diverged(6)));
         assert_eq!(after(false, &[(&[8], b"b")]), Err(Stop::Diverged(5)));
+        assert_eq!(
+            after(false, &[(&[5], b"a"), (&[6], &[0; 70_000])]),
+            Ok(None)
+        );
         assert_eq!(after(true, &[(&[6, 8], b"b")]), Ok(Some(7..9)));
         assert_eq!(after(true, &[(&[5], b"x")]), Err(Stop::Diverged(5)));
     }

@@ -1,7 +1,7 @@
 //! What `pilgrimage mirror` does: it reads Kafka as a client, and writes to a cluster over HTTP.
 //!
 //! It stores nothing. Each partition continues where its copy ends, so a crash or a second instance duplicates nothing.
-//! `committed`, `cursor`, `settings`, `patterns`, `rights` and `handover::rules` decide without I/O.
+//! `committed`, `cursor`, `rebuild`, `settings`, `patterns`, `rights` and the rules of `handover` decide without I/O.
 //!
 //! This crate is internal to `pilgrimage`.
 #![allow(
@@ -11,21 +11,29 @@
 )]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod acls;
+mod check;
 mod committed;
 mod copier;
 mod cursor;
+mod fetch;
 mod handover;
-mod oversized;
 mod patterns;
-mod report;
+mod probe;
+mod rebuild;
+mod records;
 mod rights;
 mod settings;
+mod status;
 mod survey;
 
-pub use copier::{Copier, Event, Mode, Progress};
-pub use handover::{Handover, Moved};
+pub use acls::{AclExport, UserName};
+pub use check::{Check, CheckedTopic};
+pub use copier::{Copier, Event, Progress, describe_change};
+pub use handover::{Handover, Moved, Risk};
 pub use patterns::Patterns;
-pub use report::{Check, CheckedTopic, Status, TopicState, TopicStatus};
+pub use rebuild::Allowed;
+pub use status::{Status, TopicState, TopicStatus};
 
 use std::path::Path;
 

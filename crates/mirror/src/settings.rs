@@ -10,14 +10,14 @@ use pilgrimage_kafka_client::Config;
 const POLICY: &str = "cleanup.policy";
 const RETENTION_BYTES: &str = "retention.bytes";
 const RETENTION_MS: &str = "retention.ms";
-/// Without one of these, the mirror would keep other records than Kafka does.
-const ESSENTIAL: [&str; 6] = [
-    POLICY,
-    RETENTION_BYTES,
-    RETENTION_MS,
-    "delete.retention.ms",
-    "message.timestamp.type",
-    "min.compaction.lag.ms",
+const FOREVER: &str = "9223372036854775807";
+/// These decide which records a mirror keeps. Each has the value that keeps the most, for one without an equivalent.
+const KEEPING: [(&str, &str); 5] = [
+    (POLICY, "delete"),
+    (RETENTION_BYTES, "-1"),
+    (RETENTION_MS, "-1"),
+    ("delete.retention.ms", FOREVER),
+    ("min.compaction.lag.ms", FOREVER),
 ];
 /// The starts of the configs that describe Kafka's brokers and disks more than the topic.
 const OF_CLUSTER: [&str; 6] = [
@@ -77,68 +77,94 @@ impl Translated {
     }
 }
 
-/// The error says why the topic cannot be copied.
-pub(crate) fn translate(configs: &[Config]) -> Result<Translated, String> {
-    let (mut values, mut notes) = (BTreeMap::new(), Vec::new());
-    let keeps_all = (configs.iter()).any(|it| it.name == POLICY && it.value.trim().is_empty());
-    for config in configs {
+/// The policy in our spelling, since Kafka takes any list. None if it removes nothing, as an empty one does.
+fn policy(value: &str) -> Option<&'static str> {
+    let has = |word| value.split(',').any(|it| it.trim() == word);
+    match (has("compact"), has("delete")) {
+        (true, true) => Some("compact,delete"),
+        (true, false) => Some("compact"),
+        (false, true) => Some("delete"),
+        (false, false) => None,
+    }
+}
+
+/// No config stops a copy: one without an equivalent gets a note, and the mirror then keeps at least what Kafka keeps.
+pub(crate) fn translate(configs: &[Config]) -> Translated {
+    let (mut values, mut notes) = (BTreeMap::<&str, String>::new(), Vec::new());
+    let keeps_all = (configs.iter()).any(|it| it.name == POLICY && policy(&it.value).is_none());
+    let mut settings = TopicPatch::default();
+    // Some configs are valid only together, so each is tried with those before it.
+    let mut take = |values: &mut BTreeMap<_, String>, name, value: &str| {
+        let others = values.iter().filter(|it| *it.0 != name);
+        settings = topic_settings(
+            others
+                .map(|(name, value)| (*name, value.as_str()))
+                .chain([(name, value)]),
+        )?;
+        values.insert(name, value.to_owned());
+        Ok::<_, String>(())
+    };
+    let most_of = |name: &str| KEEPING.iter().find(|it| it.0 == name).map(|it| it.1);
+    let mut ordered = Vec::from_iter(configs);
+    ordered.sort_by_key(|it| most_of(&it.name).is_none());
+    for config in ordered {
         let name = config.name.as_str();
-        let is_old = |it: &&str| config.value.starts_with(it);
-        if name == "message.format.version" && ["0.8", "0.9", "0.10"].iter().any(is_old) {
-            return Err("its records have a format from before Kafka 0.11: use MirrorMaker".into());
-        }
         let value = match name {
-            POLICY if keeps_all => "delete",
+            POLICY => policy(&config.value).unwrap_or("delete"),
             RETENTION_MS | RETENTION_BYTES if keeps_all => "-1",
+            // That is how Redpanda keeps tombstones for good.
+            "delete.retention.ms" if config.value.starts_with('-') => FOREVER,
             _ => config.value.as_str(),
         };
-        let accepted = match OF_CLUSTER.iter().any(|start| name.starts_with(start)) {
+        let taken = match OF_CLUSTER.iter().any(|start| name.starts_with(start)) {
             true => Err("replication and tiering follow this cluster's defaults".into()),
-            false => topic_settings([(name, value)]),
+            false => take(&mut values, name, value),
         };
-        match accepted {
-            Ok(_) => drop(values.insert(name, value.to_owned())),
-            Err(why) if ESSENTIAL.contains(&name) => {
-                return Err(format!("{name}={value} has no equivalent: {why}"));
+        match (taken, most_of(name)) {
+            (Err(why), Some(most)) if take(&mut values, name, most).is_ok() => {
+                notes.push(format!("{name}={value} becomes {most}: {why}"));
             }
-            Err(why) if config.is_set_on_topic => {
+            (Err(why), _) if config.is_set_on_topic => {
                 notes.push(format!("{name}={value} is not copied: {why}"));
             }
-            Err(_) => {}
+            _ => {}
         }
     }
     let number = |name| values.get(name)?.trim().parse::<u64>().ok();
     let max = limits::RECORD_BYTES_MAX;
     if Some(max.into()) < number("max.message.bytes") {
         notes.push(format!(
-            "a record of more than {max} bytes would stop its partition"
+            "a record of more than {max} bytes would stop its partition, unless you use --skip-unstorable"
         ));
     }
+    // Kafka's own, which our bounds may have kept from being copied.
+    let segment = configs.iter().find(|it| it.name == "segment.bytes");
+    let segment_bytes = segment.and_then(|it| it.value.trim().parse::<u64>().ok());
     // Kafka deletes only whole segments, so it keeps up to one more than its limit, and we keep much less beyond ours.
     let deletes = values.get(POLICY).is_none_or(|it| it.contains("delete"));
     let limit = number(RETENTION_BYTES).filter(|_| deletes);
-    if let Some((limit, segment)) = limit.zip(number("segment.bytes")) {
+    if let Some((limit, segment)) = limit.zip(segment_bytes) {
         let most = limit.saturating_add(segment).min(i64::MAX.cast_unsigned());
-        notes.push(format!(
-            "retention.bytes becomes {most}, because Kafka keeps up to segment.bytes more than its {limit}"
-        ));
-        values.insert(RETENTION_BYTES, most.to_string());
+        if take(&mut values, RETENTION_BYTES, &most.to_string()).is_ok() {
+            notes.push(format!(
+                "retention.bytes becomes {most}, because Kafka keeps up to segment.bytes more than its {limit}"
+            ));
+        }
     }
-    let settings = topic_settings(values.iter().map(|(name, value)| (*name, value.as_str())))?;
     let changed = configs.iter().filter(|it| !it.is_default);
     let kafka_configs = changed.filter_map(|it| Some((it.name.clone(), values.remove(&*it.name)?)));
-    Ok(Translated {
-        settings,
+    Translated {
         kafka_configs: kafka_configs.collect(),
+        settings,
         notes,
-    })
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn translated(defaults: &[(&str, &str)], set: &[(&str, &str)]) -> Result<Translated, String> {
+    fn translated(defaults: &[(&str, &str)], set: &[(&str, &str)]) -> Translated {
         let defaults = defaults.iter().map(|it| (it, false));
         let all = defaults.chain(set.iter().map(|it| (it, true)));
         let configs = all.map(|((name, value), is_set)| Config {
@@ -153,7 +179,7 @@ mod tests {
     #[test]
     fn a_mirror_keeps_at_least_what_kafka_keeps() {
         let defaults = [("retention.ms", "-1"), ("segment.bytes", "5000")];
-        let found = translated(&defaults, &[("retention.bytes", "100")]).unwrap();
+        let found = translated(&defaults, &[("retention.bytes", "100")]);
         let settings = &found.settings;
         assert_eq!(
             (settings.retention_ms, settings.retention_bytes),
@@ -162,10 +188,27 @@ mod tests {
         assert_eq!((found.notes.len(), found.tombstone_retention()), (1, None));
         assert_eq!(Vec::from_iter(found.kafka_configs.values()), ["5100"]);
 
-        let found = translated(&[("retention.ms", "5")], &[("cleanup.policy", "")]).unwrap();
+        let found = translated(&[("retention.ms", "5")], &[("cleanup.policy", "")]);
         assert_eq!(found.settings.retention_ms, Some(None));
-        assert!(translated(&[], &[("cleanup.policy", "archive")]).is_err());
-        assert!(translated(&[("message.format.version", "0.10.2")], &[]).is_err());
+    }
+
+    #[test]
+    fn a_config_without_an_equivalent_keeps_the_most() {
+        let found = translated(&[("retention.ms", "5")], &[("cleanup.policy", "none")]);
+        assert_eq!(found.settings.retention_ms, Some(None));
+        let odd = [
+            ("cleanup.policy", "delete, compact,compact"),
+            ("delete.retention.ms", "-1"),
+            ("message.format.version", "0.10.2"),
+            ("retention.ms", "infinite"),
+        ];
+        let found = translated(&odd, &[]);
+        let forever = Duration::from_millis(i64::MAX as u64);
+        assert_eq!(found.tombstone_retention(), Some(forever));
+        assert_eq!(
+            (found.settings.retention_ms, found.notes.len()),
+            (Some(None), 1)
+        );
     }
 
     #[test]
@@ -176,7 +219,7 @@ mod tests {
                 ("retention.ms", "9"),
                 ("retention.bytes", "-1"),
             ];
-            translated(&configs, &[]).unwrap()
+            translated(&configs, &[])
         };
         let (delete, compact) = (CleanupPolicy::Delete, CleanupPolicy::Compact);
         for (policy, here, expected) in [
@@ -196,7 +239,7 @@ mod tests {
     fn only_what_is_set_on_the_topic_is_reported_as_not_copied() {
         let defaults = [("vendor.a", "1"), ("remote.storage.enable", "false")];
         let set = [("vendor.b", "1"), ("min.insync.replicas", "1")];
-        let found = translated(&defaults, &set).unwrap();
+        let found = translated(&defaults, &set);
         assert_eq!(found.settings, TopicPatch::default());
         let names = found.notes.iter().map(|it| it.split('=').next().unwrap());
         assert_eq!(Vec::from_iter(names), ["vendor.b", "min.insync.replicas"]);

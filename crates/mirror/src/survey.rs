@@ -18,6 +18,9 @@ use pilgrimage_kafka_wire::ErrorCode;
 
 /// Requests to the cluster that are under way at once.
 pub(crate) const AT_ONCE: usize = 32;
+/// How often Kafka is asked again if it lists no topic at all, and after which pause.
+const EMPTY_LISTS: usize = 4;
+const EMPTY_LIST_PAUSE: Duration = Duration::from_millis(500);
 
 /// A topic that exists on both sides.
 #[derive(Debug)]
@@ -57,6 +60,21 @@ impl From<Error> for Standing {
 pub(crate) struct Survey {
     pub(crate) metadata: Metadata,
     pub(crate) topics: BTreeMap<String, Standing>,
+    /// The mirrors that they had before, also of other Kafka clusters.
+    pub(crate) mirrors: BTreeMap<String, Mirror>,
+}
+
+impl Survey {
+    /// Whether Kafka has another topic of the mirror's name than its origin.
+    pub(crate) fn is_recreated(&self, mirror: &Mirror) -> bool {
+        let topic = self.metadata.topics.get(&mirror.topic);
+        topic.is_some_and(|it| !mirror.origin.matches(&origin_of(&self.metadata, it)))
+    }
+
+    /// The number of a topic's partitions at Kafka.
+    pub(crate) fn partitions(&self, topic: &str) -> usize {
+        (self.metadata.topics.get(topic)).map_or(0, |it| it.leaders.len())
+    }
 }
 
 pub(crate) fn origin_of(metadata: &Metadata, topic: &kafka::Topic) -> MirrorOrigin {
@@ -145,13 +163,47 @@ impl Surveyor {
         }
     }
 
+    /// A broker with ZooKeeper that has just restarted lists no topic for a moment.
+    pub(crate) async fn metadata(&mut self) -> Result<Metadata, Error> {
+        let mut metadata = self.admin.metadata().await?;
+        for _ in 0..EMPTY_LISTS {
+            if !metadata.topics.is_empty() {
+                break;
+            }
+            tokio::time::sleep(EMPTY_LIST_PAUSE).await;
+            metadata = self.admin.metadata().await?;
+        }
+        Ok(metadata)
+    }
+
+    /// For each of these topics, an offset of each partition that it has at Kafka.
+    pub(crate) async fn origin_offsets(
+        &mut self,
+        survey: &Survey,
+        topics: &[&str],
+        which: Which,
+    ) -> Result<Vec<Vec<u64>>, Error> {
+        let partitions = topics
+            .iter()
+            .flat_map(|topic| (0..survey.partitions(topic) as i32).map(|index| (*topic, index)));
+        let found = self
+            .admin
+            .offsets(&survey.metadata, &Vec::from_iter(partitions), which)
+            .await;
+        let mut found = found.into_iter().map(|it| Ok(it?.cast_unsigned()));
+        let each = topics
+            .iter()
+            .map(|topic| found.by_ref().take(survey.partitions(topic)).collect());
+        each.collect()
+    }
+
     /// Changes nothing.
     pub(crate) async fn survey(&mut self, patterns: &Patterns) -> Result<Survey, Error> {
         // In this order, so that the mirror which another instance has just created has its origin.
         let mirrors = self.client.mirrors().await?.mirrors.into_iter();
-        let metadata = self.admin.metadata().await?;
+        let metadata = self.metadata().await?;
         let mirrors = mirrors.filter(|it| patterns.matches(&it.topic));
-        let mut mirrors = BTreeMap::from_iter(mirrors.map(|it| (it.topic.clone(), it)));
+        let mirrors = BTreeMap::from_iter(mirrors.map(|it| (it.topic.clone(), it)));
         let selected = metadata.topics.iter();
         let selected = selected.filter(|(name, it)| !it.is_internal && patterns.matches(name));
         let selected = Vec::from_iter(selected);
@@ -160,22 +212,27 @@ impl Surveyor {
         let mut failures = self.read_configs(&selected).await?;
         let mut topics = BTreeMap::new();
         for (name, topic) in selected {
-            let standing = match (mirrors.remove(name), failures.remove(name.as_str())) {
+            let standing = match (mirrors.get(name).cloned(), failures.remove(name.as_str())) {
                 (Some(mirror), _) if mirror.moved_at.is_some() => Standing::Moved(mirror.into()),
                 (_, Some(failure)) => failure,
                 (mirror, None) => self.standing(&metadata, name, topic, mirror),
             };
             topics.insert(name.clone(), standing);
         }
-        for (name, mirror) in mirrors {
-            let why = "the topic was deleted at Kafka, or this login may not describe it";
-            let standing = match mirror.moved_at {
-                Some(_) => Standing::Moved(mirror.into()),
-                None => Standing::Refused(why.into()),
-            };
-            topics.insert(name, standing);
+        for (name, mirror) in &mirrors {
+            let why = "Kafka does not list the topic: it was deleted there, or this login may not describe it";
+            topics
+                .entry(name.clone())
+                .or_insert_with(|| match mirror.moved_at {
+                    Some(_) => Standing::Moved(mirror.clone().into()),
+                    None => Standing::Refused(why.into()),
+                });
         }
-        Ok(Survey { metadata, topics })
+        Ok(Survey {
+            metadata,
+            topics,
+            mirrors,
+        })
     }
 
     /// Reads the configs of the topics that are new, and returns the failures.
@@ -193,10 +250,9 @@ impl Surveyor {
         }
         let found = self.admin.configs(&names).await?;
         for ((name, id), configs) in names.into_iter().zip(ids).zip(found) {
-            let configs = configs.map_err(Error::from);
-            match configs.and_then(|it| translate(&it).map_err(Error::Refused)) {
-                Ok(translated) => drop(self.configs.insert(name.into(), (id, translated))),
-                Err(error) => drop(failures.insert(name, error.into())),
+            match configs {
+                Ok(configs) => drop(self.configs.insert(name.into(), (id, translate(&configs)))),
+                Err(error) => drop(failures.insert(name, Error::from(error).into())),
             }
         }
         Ok(failures)

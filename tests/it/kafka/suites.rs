@@ -107,8 +107,20 @@ fn a_mirror_skips_and_doubles_nothing_through_faults_on_either_side() {
 
 #[test]
 #[ignore = "soak: installs Apache Kafka"]
+fn a_mirror_reads_what_javas_consumer_reads() {
+    run(&["mirror_origins"]);
+}
+
+#[test]
+#[ignore = "soak: installs Apache Kafka"]
 fn a_move_from_a_mirror_skips_no_record_or_is_refused() {
     run(&["mirror_moves"]);
+}
+
+#[test]
+#[ignore = "soak: installs Apache Kafka"]
+fn a_mirror_logs_in_as_java_does_and_exports_no_more_rights_than_kafka_gives() {
+    run(&["mirror_logins"]);
 }
 
 #[test]

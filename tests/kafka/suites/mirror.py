@@ -216,7 +216,8 @@ def new_topics_and_partitions_are_followed(pair: Pair) -> None:
     following.stop()
     pair.old.write("growing.late", numbered(10, 17))
     expected = {"topic": "growing.late", "state": "mirrored", "partitions": 1, "lag": 7, "groups_at_kafka": [], "moved_groups": [], "problem": None}
-    equal(pair.status("growing.late"), expected)
+    status = pair.status("growing.late")
+    equal((status.pop("report")["state"], status), ("ended", expected))
 
 
 def records() -> None:
@@ -286,7 +287,7 @@ def secure_pair() -> tuple[Pair, dict[str, str]]:
     for mechanism in (ScramMechanism.SCRAM_SHA_256, ScramMechanism.SCRAM_SHA_512):
         done(pair.old.admin.alter_user_scram_credentials([UserScramCredentialUpsertion("mirror", ScramCredentialInfo(mechanism, 4096), SECRET.encode())]))
     rights = [("topic", "secure.", "prefixed", it) for it in ("describe", "read", "describe_configs")]
-    rights += [("group", "*", "literal", "describe"), ("broker", "kafka-cluster", "literal", "describe")]
+    rights += [("topic", "*", "literal", "describe"), ("group", "*", "literal", "describe"), ("broker", "kafka-cluster", "literal", "describe")]
     done(pair.old.admin.create_acls([AclBinding(*it[:3], "User:mirror", "*", it[3], "allow") for it in rights]))
 
     def as_user(key: str) -> list[object]:
@@ -365,6 +366,23 @@ def logins() -> None:
             assert "a wrong password" not in refusal
         assert "secure.refused" not in pair.new.topics()
 
+    def check_fetches_with_the_login(pair: Pair) -> None:
+        pair.old.create("secure.unread")
+        done(pair.old.admin.create_acls([AclBinding("topic", "secure.unread", "literal", "User:mirror", "*", "read", "deny")]))
+        wait_for("the denial", lambda: "may not read" in pair.mirror("check secure.unread", [0, 1], file("SASL", plain)).stdout)
+        pair.mirror("check secure.unread", [1], file("SASL", plain))
+
+    def a_login_that_may_not_see_all_topics_moves_no_group(pair: Pair) -> None:
+        for topic in ("secure.clicks", "totals-sums-changelog"):
+            pair.old.create(topic)
+        pair.old.commit("totals", "secure.clicks", 0)
+        origin = file("SASL", plain)
+        pair.mirror("run secure.clicks --until-caught-up", origin=origin)
+        done(pair.old.admin.create_acls([AclBinding("topic", "totals-", "prefixed", "User:mirror", "*", "all", "deny")]))
+        wait_for("the denial", lambda: "hide topics" in pair.mirror("check secure.clicks", origin=origin).stdout)
+        says(pair.mirror("move --group totals", [1], origin).stderr, "hide topics", "--force=hidden-topics")
+        equal(pair.new.committed("totals"), {})
+
     def a_login_that_may_not_see_all_groups_moves_no_topic(pair: Pair) -> None:
         pair.old.create("secure.hidden")
         origin = file("SASL", plain)
@@ -373,9 +391,18 @@ def logins() -> None:
         done(pair.old.admin.delete_acls([on_the_cluster]))
         wait_for("the ACL to be deleted", lambda: not pair.old.admin.describe_acls(on_the_cluster).result(TIMEOUT))
         says(pair.mirror("move --topic secure.hidden", [1], origin).stderr, "Describe", "cluster")
-        pair.mirror("move --topic secure.hidden --force", origin=origin)
+        for force in ("--force", "--force=hidden-topics"):
+            says(pair.mirror(f"move --topic secure.hidden {force}", [1], origin).stderr, "--force=hidden-groups")
+        pair.mirror("move --topic secure.hidden --force=hidden-topics,hidden-groups", origin=origin)
 
-    pair.check(each_login_copies, the_listed_rights_suffice_for_a_move, a_login_that_cannot_work_is_refused, a_login_that_may_not_see_all_groups_moves_no_topic)
+    pair.check(
+        each_login_copies,
+        the_listed_rights_suffice_for_a_move,
+        a_login_that_cannot_work_is_refused,
+        check_fetches_with_the_login,
+        a_login_that_may_not_see_all_topics_moves_no_group,
+        a_login_that_may_not_see_all_groups_moves_no_topic,
+    )
 
 
 main(records, logins)

@@ -240,6 +240,8 @@ def a_record_that_cannot_be_stored_stops_its_partition(pair: Pair) -> None:
         says(errors(pair.mirror(f"run {topic} --until-caught-up", [1]).stderr, topic), "cannot be stored")
         same_records(pair.new.read(topic), [it for it in pair.old.read(topic) if it.partition == 1 or it.offset == 0])
         stops(pair, topic, "cannot be stored")
+        pair.mirror(f"run {topic} --until-caught-up --skip-unstorable")
+        same_records(pair.new.read(topic), [it for it in pair.old.read(topic) if (it.partition, it.offset) != (0, 1)])
 
 
 def a_missed_tombstone_stops_its_partition(pair: Pair) -> None:

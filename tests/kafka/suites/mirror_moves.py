@@ -227,7 +227,10 @@ def a_mirror_that_keeps_less_than_kafka_needs_force(pair: Pair) -> None:
     pair.node.cli("topic", "alter", "shortened", "--retention", "1h")
     says(pair.mirror("check shortened").stdout, "retention_ms")
     refused(pair, "--topic shortened", "retention_ms")
-    pair.mirror("move --topic shortened --force")
+    pair.old.commit("overlooked", "shortened", 5)
+    for force in ("--force", "--force=retention"):
+        refused(pair, f"--topic shortened {force}", "overlooked", "--force=readers")
+    says(pair.mirror("move --topic shortened --force=retention --force=readers").stderr, "retention_ms", "overlooked")
 
 
 def a_topic_that_is_recreated_at_kafka_after_its_move_is_reported(pair: Pair) -> None:

@@ -17,11 +17,13 @@ from harness import (
     PASSWORD,
     Cluster,
     Node,
+    Process,
     cleanup,
     equal,
     free_address,
     http,
     main,
+    properties,
     run,
     wait_for,
 )
@@ -390,17 +392,25 @@ def kafka_produce(cluster: Cluster, producer: tuple[int, int, int] = (-1, -1, -1
 def stray_writes() -> None:
     cluster = Cluster()
     first, schedule = cluster.node, {"topic": "orders", "cron": "0 0 1 1 *", "record": {"value": "stray"}}
-    # A schedule outlives its topic, so it can meet a mirror, although it cannot be created for one.
-    first.create("orders")
-    http("PUT", f"{first.url}/v1/schedules/yearly", schedule)
+    source = {"topic": "orders", "verify": "token", "header": "x-token", "secrets": ["example"]}
+    writers = {"schedules/yearly": schedule, "sources/forms": source, "queues/other": {"topics": ["other"], "dead_letter": "orders"}}
+    # These outlive their topic, so they can meet a mirror, although they cannot be created for one.
+    for topic in ("orders", "other"):
+        first.create(topic)
+    for path, settings in writers.items():
+        http("PUT", f"{first.url}/v1/{path}", settings)
     http("DELETE", f"{first.url}/v1/topics/orders?force=true")
     mirror = Mirror(first, replication_factor=3, timestamp_type="append")
     mirror.extend()
-    refused(request(first, "PUT", "/v1/schedules/another", schedule), 409, REFUSAL)
-    first.create("other")
+    for path, settings in writers.items():
+        refused(request(first, "PUT", f"/v1/{path}-too", settings), 409, REFUSAL, path)
+    Mirror(first, "hook.push-dead-letters")
+    refused(request(first, "PUT", "/v1/subscriptions/hook", {"topics": ["other"], "url": first.url}), 409, REFUSAL)
+    refused(request(first, "POST", "/v1/topics/other/records?dead_letter=orders", b'{"value": 1}\n', {"content-type": "application/x-ndjson"}), 409, REFUSAL)
+    refused(request(first, "DELETE", mirror.path), 409, "topic delete orders --force")
+    (deletion,) = Connection(first.address).call("DeleteTopics", 5, TopicNames=["orders"], TimeoutMs=60_000)["Responses"]
+    assert deletion["ErrorCode"] == KafkaError.POLICY_VIOLATION and "--force" in deletion["ErrorMessage"], deletion
     http("PUT", f"{first.url}/v1/queues/orders", {"topics": ["orders"]})
-    http("PUT", f"{first.url}/v1/sources/forms", {"topic": "orders", "verify": "token", "header": "x-token", "secrets": ["example"]})
-    http("PUT", f"{first.url}/v1/queues/other", {"topics": ["other"], "dead_letter": "orders"})
     writes = {node: http_writes(node) for node in cluster.nodes}
     transactions = Connection(coordinator(cluster, "till", is_transaction=True).address)
     granted = wait_for("a producer id", lambda: not (it := transactions.call("InitProducerId", 0, TransactionalId="till", TransactionTimeoutMs=600_000))["ErrorCode"] and it)
@@ -500,10 +510,55 @@ def guards_of_the_routes() -> None:
     refused(append(), 409, "has moved here")
     refused(put("orders", ORIGIN, 4), 409, "has moved here")
     equal([(it["topic"], it.get("moved_at")) for it in node.get("/v1/mirrors")["mirrors"]], [("orders", [10, 0, 0]), ("other", None)])
-    http("DELETE", f"{node.url}/v1/topics/other")
+    http("DELETE", f"{node.url}/v1/topics/other?force=true")
     node.create("other")
     node.append("other", [{"value": "mine"}])
     equal([it["topic"] for it in node.get("/v1/mirrors")["mirrors"]], ["orders"])
+
+
+def reports() -> None:
+    """Another node stands in for Kafka."""
+    origin, cluster = Node("origin"), Cluster()
+    first, last = cluster.nodes[0], cluster.nodes[-1]
+    origin.create("orders", 2)
+    origin.append("orders", [{"value": "one", "partition": 0}])
+    command = [BINARY, "--url", first.url, "mirror", "--from", properties("client", {"bootstrap.servers": origin.address})]
+
+    def report() -> Any:
+        return next(iter(last.get("/v1/mirror-reports?topic=orders")["reports"]), {})
+
+    def findings() -> list[tuple[str, str]]:
+        return [(it["severity"], it["text"]) for it in last.get("/v1/cluster")["findings"] if it["kind"] == "mirror"]
+
+    copier = Process("copier", [*command, "run", "orders"])
+    copier.wait_for("a report of the whole copy", lambda: [(it["state"], it.get("lag")) for it in report().get("partitions", [])] == [("copying", 0)] * 2)
+    equal(findings(), [])
+    assert 'pilgrimage_mirror_lag{topic="orders",partition="1"} 0' in last.get("/metrics")
+    copier.stop()
+    equal((report()["state"], [it[0] for it in findings()]), ("ended", ["notice"]))
+    assert "has ended" in run([*command, "status"])
+
+    # A command that dies has promised another report.
+    first.post("/v1/mirror-reports", {"next_within_ms": 1, "reports": [{"topic": "orders", "id": report()["id"], "partitions": [{"state": "copying", "lag": 0}] * 2}]})
+    wait_for("the silence to be noticed", lambda: report()["state"] == "silent")
+    assert "has died" in run([*command, "status"], fails=True)
+    equal([(severity, "has died" in text) for severity, text in findings()], [("warning", True)])
+    assert "pilgrimage_mirror_lag{" not in last.get("/metrics")
+
+    origin.append("orders", [{"value": "lost", "partition": 0}])
+    http("DELETE", f"{origin.url}/v1/topics/orders/partitions/0/records?before=2")
+    run([*command, "run", "orders", "--until-caught-up"], fails=True)
+    last.kill()
+    last.start()
+    equal([it["state"] for it in report()["partitions"]], ["stopped", "ended"])
+    assert "deleted the offsets from 1 to 1" in findings()[0][1]
+    assert 'pilgrimage_mirror_state{topic="orders",state="stopped"} 1' in last.get("/metrics")
+    run([*command, "run", "orders", "--until-caught-up", "--skip-deleted"])
+    origin.kill()
+    printed = run([*command, "status"], fails=True)
+    assert "not compared with Kafka" in printed and "skipping offset 1, which Kafka has deleted" in printed, printed
+    first.post("/v1/topics/orders/mirror/move")
+    equal((report().get("state"), report()["changes"], findings()), (None, [{"partition": 0, "kind": "deleted", "first": 1, "last": 1}], []))
 
 
 def rights() -> None:
@@ -527,14 +582,17 @@ def rights() -> None:
             refused(call(others, group_rights, *asked), 403, lacking)
         if group_rights:
             refused(call(topic_rights, [], *asked), 403, "billing")
-        assert (response := call(topic_rights, group_rights, *asked)).status in (200, 201), response
-        return response.json()
+        assert (response := call(topic_rights, group_rights, *asked)).status in (200, 201, 204), response
+        return response.body and response.json()
 
     path = "/v1/topics/orders"
     route = f"{path}/partitions/0/mirror?id={needs(['create', 'alter'], [], 'PUT', f'{path}/mirror', {'origin': ORIGIN})['id']}"
     equal(needs(["write", "alter"], [], "POST", f"{route}&from=0&to=4", b"")["end"], 4)
     equal(needs(["read"], [], "GET", route, None)["end"], 4)
     needs(["alter"], ["read"], "POST", f"{path}/mirror/groups", {"group": "billing", "offsets": [{"partition": 0, "offset": 4}]})
+    needs(["alter"], [], "POST", "/v1/mirror-reports", {"reports": [{"topic": "orders", "id": "", "partitions": []}]})
+    needs(["alter"], [], "POST", f"{path}/mirror/changes", {"changes": []})
+    equal([len(call(["describe"], [], "GET", "/v1/mirror-reports", None, it).json()["reports"]) for it in ("orders", "other")], [1, 0])
     equal([len(call(["describe"], [], "GET", "/v1/mirrors", None, it).json()["mirrors"]) for it in ("orders", "other")], [1, 0])
     equal(needs(["alter"], [], "POST", f"{path}/mirror/move", None)["moved_at"], [4])
 
@@ -572,6 +630,7 @@ main(
     failover_and_repair,
     stray_writes,
     guards_of_the_routes,
+    reports,
     rights,
     definitions,
 )

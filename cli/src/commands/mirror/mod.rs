@@ -1,23 +1,28 @@
 //! Moving from Kafka: `mirror check|run|status|move`.
 
+mod acls;
+mod texts;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
 use pilgrimage::client::Client;
 use pilgrimage::types::TopicName;
-use pilgrimage_mirror::{
-    Check, Copier, Error, Event, Handover, Mode, Moved, Patterns, Progress, Sides, Status,
-};
+use pilgrimage_mirror::{Allowed, Copier, Error, Event, Handover, Patterns, Risk, Sides};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
 use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::input;
-use crate::output::{self, Output, printer};
+use crate::output::{self, Output};
+use texts::{check_text, moved_text, progress_text, shown, status_text};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// A smaller number was meant in another unit.
+const LEAST_RATE: u64 = 1000;
 const UNMATCHED: &str = "of the patterns matched no topic";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -45,12 +50,14 @@ pub(crate) struct MirrorArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// List what cannot be copied, and change nothing.
+    /// Fetch from every leader, list what cannot be copied, and change nothing.
     Check {
         /// The topics at Kafka.
         #[arg(required = true, value_name = "PATTERN")]
         topics: Vec<String>,
     },
+    /// Print Kafka's ACLs as a definitions file, and list those that have no equivalent.
+    Acls(acls::AclsArgs),
     /// Copy topics until stopped. It continues where the copies end, so it is safe to restart.
     Run {
         /// The topics at Kafka, also those that are created later.
@@ -62,8 +69,18 @@ enum Action {
         /// Go on where Kafka has deleted records before they were copied. Readers here are not told of that gap.
         #[arg(long)]
         skip_deleted: bool,
+        /// Go on without the records that cannot be stored, such as those with a key of over 64 KiB.
+        #[arg(long)]
+        skip_unstorable: bool,
+        /// Give a record the timestamp 0 if its own is before 1970 or after 9999, and keep that in the header
+        /// kafka-timestamp.
+        #[arg(long)]
+        zero_bad_timestamps: bool,
+        /// Fetch at most this many bytes a second from all brokers together, such as 20MB.
+        #[arg(long, value_name = "SIZE", value_parser = rate)]
+        rate: Option<u64>,
     },
-    /// Show the lag of the mirrors, and the groups that still read at Kafka.
+    /// Show the lag and the last progress of the mirrors, why any has stopped, and the groups that still read at Kafka.
     Status {
         /// The topics; all mirrors by default.
         #[arg(value_name = "PATTERN")]
@@ -81,11 +98,30 @@ enum Action {
         /// How long to wait for members to leave, transactions to end and the copies to catch up.
         #[arg(long, default_value = "60s", value_name = "DURATION", value_parser = input::span)]
         timeout: Duration,
-        /// Leave behind the groups that still read these topics at Kafka, offsets in topics without a mirror, and
-        /// records that a shorter retention here removes.
-        #[arg(long)]
-        force: bool,
+        /// Override these refusals, and no other. Without a name, it overrides a refusal if that is the only one.
+        #[arg(long, value_name = "REFUSAL", num_args = 0..=1, require_equals = true, value_delimiter = ',', value_parser = risk())]
+        force: Option<Vec<Risk>>,
     },
+}
+
+fn rate(text: &str) -> Result<u64, String> {
+    match input::size(text.strip_suffix("/s").unwrap_or(text))? {
+        ..LEAST_RATE => Err("it is in bytes a second, and must be at least 1KB".into()),
+        bytes => Ok(bytes),
+    }
+}
+
+fn risk() -> impl TypedValueParser<Value = Risk> {
+    let names = PossibleValuesParser::new(
+        Risk::ALL.map(|(_, name, help)| PossibleValue::new(name).help(help)),
+    );
+    names.try_map(|name| {
+        Risk::ALL
+            .iter()
+            .find(|it| it.1 == name)
+            .map(|it| it.0)
+            .ok_or("no such refusal")
+    })
 }
 
 impl From<Error> for Failure {
@@ -111,6 +147,7 @@ pub(crate) async fn run(args: MirrorArgs, target: &Target, output: Output) -> Re
     }
     let patterns = |texts: &[String]| Patterns::parse(texts).map_err(Failure::usage);
     match args.action {
+        Action::Acls(args) => acls::run(args, &sides, output).await,
         Action::Check { topics } => {
             let check = sides.check(&patterns(&topics)?).await?;
             output.one(&check, || check_text(&check))?;
@@ -122,19 +159,27 @@ pub(crate) async fn run(args: MirrorArgs, target: &Target, output: Output) -> Re
             topics,
             until_caught_up,
             skip_deleted,
+            skip_unstorable,
+            zero_bad_timestamps,
+            rate,
         } => {
             let patterns = patterns(&topics)?;
-            let check = sides.check(&patterns).await?;
+            let check = sides.plan(&patterns).await?;
             match output {
                 Output::Table => output::line(&check_text(&check))?,
                 _ => output::remark(&check_text(&check)),
             }
-            let mode = if skip_deleted {
-                Mode::SkipDeleted
-            } else {
-                Mode::Copy
+            let allowed = Allowed {
+                skip_deleted,
+                skip_unstorable,
+                zero_bad_timestamps,
             };
-            copy(Copier::new(&sides, patterns, mode), until_caught_up, output).await?;
+            copy(
+                Copier::for_run(&sides, patterns, allowed, rate),
+                until_caught_up,
+                output,
+            )
+            .await?;
             // Otherwise such a topic may have appeared meanwhile.
             fail_if(
                 if until_caught_up {
@@ -165,6 +210,9 @@ pub(crate) async fn run(args: MirrorArgs, target: &Target, output: Output) -> Re
             };
             let on_wait = |why: &str| output::remark(&format!("waiting: {}", shown(why)));
             let moved = handover.run(&sides, on_wait).await?;
+            for accepted in &moved.accepted {
+                output::warn(&format!("overridden by --force={}", shown(accepted)));
+            }
             output.one(&moved, || moved_text(&moved))
         }
     }
@@ -184,7 +232,13 @@ async fn copy(mut copier: Copier, until_caught_up: bool, output: Output) -> Resu
                 () = sleep(POLL_INTERVAL) => false,
             }
         };
-        let is_signalled = copier.alongside(signalled).await?;
+        let is_signalled = match copier.alongside(signalled).await {
+            Ok(is_signalled) => is_signalled,
+            Err(error) => {
+                copier.end(Some(&error)).await;
+                return Err(error.into());
+            }
+        };
         for event in copier.take_events() {
             match event {
                 Event::Stopped(why) => Failure::failed(why).report(),
@@ -195,6 +249,9 @@ async fn copy(mut copier: Copier, until_caught_up: bool, output: Output) -> Resu
         let is_last = is_signalled || has_caught_up || copier.is_finished();
         if !is_last && printed_at.elapsed() < PROGRESS_INTERVAL {
             continue;
+        }
+        if is_last {
+            copier.end(None).await;
         }
         let progress = copier.progress();
         if printed.as_ref() != Some(&progress) {
@@ -221,101 +278,6 @@ fn fail_if(count: usize, what: &str) -> Result<(), Failure> {
         0 => Ok(()),
         _ => Err(Failure::failed(format!("{count} {what}"))),
     }
-}
-
-/// Kafka's names and messages must not steer the terminal.
-fn shown(text: &str) -> String {
-    printer::shown(text.as_bytes()).into_owned()
-}
-
-fn check_text(check: &Check) -> String {
-    let rows = check.topics.iter().map(|it| {
-        let (state, partitions) = (output::word(&it.state), it.partitions.to_string());
-        vec![shown(&it.topic), state, partitions]
-    });
-    let mut lines = vec![output::table(
-        &["TOPIC", "STATE", "PARTITIONS"],
-        rows.collect(),
-    )];
-    for topic in &check.topics {
-        let problem = topic
-            .problem
-            .iter()
-            .map(|why| format!("cannot be copied: {why}"));
-        let notes = problem.chain(topic.notes.iter().cloned());
-        lines.extend(notes.map(|note| shown(&format!("{}: {note}", topic.topic))));
-    }
-    lines.extend(
-        check
-            .unmatched
-            .iter()
-            .chain(&check.notes)
-            .map(|note| shown(note)),
-    );
-    lines.join("\n")
-}
-
-fn status_text(status: &Status) -> String {
-    let rows = status.topics.iter().map(|it| {
-        vec![
-            shown(&it.topic),
-            output::word(&it.state),
-            it.partitions.to_string(),
-            it.lag.map_or("-".into(), |lag| lag.to_string()),
-            shown(&output::list(&it.groups_at_kafka)),
-            shown(&output::list(&it.moved_groups)),
-        ]
-    });
-    let headings = [
-        "TOPIC",
-        "STATE",
-        "PARTITIONS",
-        "LAG",
-        "GROUPS AT KAFKA",
-        "MOVED GROUPS",
-    ];
-    let problems = status
-        .topics
-        .iter()
-        .filter_map(|it| it.problem.as_deref().map(shown));
-    let table = output::table(&headings, rows.collect());
-    Vec::from_iter([table].into_iter().chain(problems)).join("\n")
-}
-
-fn progress_text(progress: &Progress) -> String {
-    let Progress {
-        copied,
-        lag,
-        partitions,
-        ..
-    } = progress;
-    let bytes = output::bytes(progress.bytes);
-    let mut text =
-        format!("copied {copied} records ({bytes}); lag {lag} in {partitions} partitions");
-    if progress.held_back != 0 {
-        text += &format!(
-            "; {} offsets wait for open transactions",
-            progress.held_back
-        );
-    }
-    if progress.stopped != 0 {
-        text += &format!("; {} stopped", progress.stopped);
-    }
-    if let Some(why) = &progress.failure {
-        text += &format!("; retrying: {}", shown(why));
-    }
-    text
-}
-
-fn moved_text(moved: &Moved) -> String {
-    let groups = moved.groups.iter().map(|(group, topics)| {
-        shown(&format!(
-            "group {group} continues here in {}",
-            output::list(topics)
-        ))
-    });
-    let topics = (moved.topics.iter()).map(|topic| format!("topic {topic} is written here"));
-    Vec::from_iter(groups.chain(topics)).join("\n")
 }
 
 /// A line for `topic describe` if the topic is a mirror.

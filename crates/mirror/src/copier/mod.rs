@@ -1,14 +1,17 @@
 //! Copies the selected topics. One task owns all state, and polls the surveys, fetches and appends that are under way.
 
-mod fetch;
+mod appends;
+mod lane;
 mod partition;
 mod progress;
-mod records;
+mod reports;
+mod responses;
 mod topics;
 
+pub use appends::describe_change;
 pub use progress::Progress;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,13 +23,16 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
 use crate::cursor::Origin;
+use crate::fetch::{Fetched, Pace};
+use crate::rebuild::Allowed;
 use crate::survey::{Standing, Survey, Surveyor};
 use crate::{Error, Patterns, Sides};
-use fetch::{Fetched, Pace};
+use appends::Sent;
+use lane::{Lane, Rate};
 use partition::{Copy, Phase};
-use pilgrimage_api::v1::{MirrorAppended, MirrorPartition};
-use pilgrimage_client::ClientError;
+use pilgrimage_api::v1::{Mirror, MirrorPartition};
 use pilgrimage_kafka_client::{self as kafka, Address, Connection, Metadata};
+use reports::Reporter;
 
 /// How often it looks for new topics and partitions.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(3);
@@ -40,13 +46,20 @@ type Id = u64;
 
 /// What a copier does with its partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
-    /// It copies them, and stops where records would be missing.
-    Copy,
-    /// The same, but it goes on after offsets that Kafka has deleted before they were copied.
-    SkipDeleted,
+pub(crate) enum Mode {
+    /// It copies them, and stops where one would differ from its origin in another way.
+    Copy(Allowed),
     /// It compares each with its origin once, and changes nothing.
     Verify,
+}
+
+impl Mode {
+    fn allowed(self) -> Allowed {
+        match self {
+            Self::Copy(allowed) => allowed,
+            Self::Verify => Allowed::default(),
+        }
+    }
 }
 
 /// What an operator should hear of.
@@ -58,17 +71,11 @@ pub enum Event {
     Changed(String),
 }
 
-/// The fetches of one pace from one broker, one at a time.
-#[derive(Default)]
-struct Lane {
-    connection: Option<Connection>,
-    is_busy: bool,
-    ready: VecDeque<Id>,
-}
-
 struct Topic {
     standing: Standing,
     partitions: Vec<Id>,
+    /// Since when Kafka does not list it.
+    missing_since: Option<Instant>,
 }
 
 type Ends = Result<(MirrorPartition, Origin), Error>;
@@ -81,7 +88,7 @@ enum Done {
         Vec<Id>,
         Box<Result<(Connection, Fetched), kafka::Error>>,
     ),
-    Appended(Id, usize, Result<MirrorAppended, ClientError>),
+    Appended(Id, Sent),
 }
 
 /// Copies for as long as it is [driven](Self::alongside).
@@ -98,9 +105,13 @@ pub struct Copier {
     failing: Option<(Instant, String)>,
     brokers: BTreeMap<i32, Address>,
     topics: BTreeMap<String, Topic>,
+    /// Those of the last survey that copy this Kafka cluster.
+    mirrors: BTreeMap<String, Mirror>,
     copies: BTreeMap<Id, Copy>,
     next_id: Id,
     lanes: BTreeMap<(i32, Pace), Lane>,
+    rate: Option<Rate>,
+    reporter: Reporter,
     /// By pace.
     memory: [Arc<Semaphore>; 2],
     appends: Arc<Semaphore>,
@@ -111,8 +122,20 @@ pub struct Copier {
 }
 
 impl Copier {
-    /// A copier for the topics that match, now or later.
-    pub fn new(sides: &Sides, patterns: Patterns, mode: Mode) -> Self {
+    /// The copier of `mirror run`, for the topics that match, now or later. It reports to the cluster.
+    pub fn for_run(
+        sides: &Sides,
+        patterns: Patterns,
+        allowed: Allowed,
+        bytes_per_second: Option<u64>,
+    ) -> Self {
+        let mut copier = Self::new(sides, patterns, Mode::Copy(allowed));
+        copier.rate = bytes_per_second.map(Rate::new);
+        copier.reporter.start();
+        copier
+    }
+
+    pub(crate) fn new(sides: &Sides, patterns: Patterns, mode: Mode) -> Self {
         Self {
             surveyor: Some(Surveyor::new(sides).into()),
             sides: sides.clone(),
@@ -123,9 +146,12 @@ impl Copier {
             failing: None,
             brokers: BTreeMap::new(),
             topics: BTreeMap::new(),
+            mirrors: BTreeMap::new(),
             copies: BTreeMap::new(),
             next_id: 0,
             lanes: BTreeMap::new(),
+            rate: None,
+            reporter: Reporter::default(),
             memory: [Pace::Behind, Pace::CaughtUp].map(Pace::memory),
             appends: Arc::new(Semaphore::new(APPENDS)),
             work: FuturesUnordered::new(),
@@ -142,10 +168,12 @@ impl Copier {
     pub async fn alongside<T>(&mut self, other: impl Future<Output = T>) -> Result<T, Error> {
         let mut other = pin!(other);
         loop {
-            self.begin_fetches();
+            let paused_until = self.begin_fetches();
             tokio::select! {
                 result = &mut other => return Ok(result),
                 () = sleep_until(self.next_survey), if self.surveyor.is_some() => self.begin_survey(),
+                () = sleep_until(paused_until.unwrap_or(self.next_survey)), if paused_until.is_some() => {}
+                sent = self.reporter.next() => self.on_reporter(sent),
                 Some(done) = self.work.next() => self.take(done)?,
             }
         }
@@ -169,7 +197,7 @@ impl Copier {
             Done::Surveyed(surveyor, survey) => return self.on_surveyed(surveyor, survey),
             Done::Synced(surveyor, metadata, ends) => self.on_synced(surveyor, &metadata, ends),
             Done::Fetched(lane, ids, fetched) => self.on_fetched(lane, ids, *fetched),
-            Done::Appended(id, bytes, appended) => self.on_appended(id, bytes, appended),
+            Done::Appended(id, sent) => self.on_appended(id, sent),
         }
         Ok(())
     }
@@ -178,25 +206,38 @@ impl Copier {
         self.next_survey = self.next_survey.min(Instant::now() + RETRY_BACKOFF);
     }
 
-    fn retry(&mut self, id: Id, why: impl ToString) {
+    fn verify_again(&mut self, id: Id) {
         if let Some(copy) = self.copies.get_mut(&id) {
-            copy.retry(why);
+            copy.phase = Phase::Unsynced;
         }
         self.survey_soon();
     }
 
+    fn retry(&mut self, id: Id, why: impl ToString) {
+        if let Some(copy) = self.copies.get_mut(&id) {
+            copy.hinder(why);
+        }
+        self.verify_again(id);
+    }
+
     fn stop(&mut self, id: Id, why: impl ToString) {
         if let Some(copy) = self.copies.get_mut(&id) {
-            let why = format!("{}/{}: {}", copy.pair.name, copy.index, why.to_string());
-            self.events.push(Event::Stopped(why.clone()));
-            (copy.phase, copy.failing) = (Phase::Stopped(why), None);
+            (copy.phase, copy.failing) = (Phase::Stopped(why.to_string()), None);
+            self.events.extend(copy.why_stopped().map(Event::Stopped));
+            self.reporter.hurry();
         }
+    }
+
+    fn lane(&mut self, (broker, pace): (i32, Pace)) -> &mut Lane {
+        self.lanes
+            .entry((broker, pace))
+            .or_insert_with(|| Lane::new(pace))
     }
 
     /// Queues a partition for its next fetch. One that `is_starved` comes first, where even a large batch fits.
     fn queue(&mut self, id: Id, is_starved: bool) {
         if let Some(lane) = self.copies.get_mut(&id).and_then(Copy::lane) {
-            let ready = &mut self.lanes.entry(lane).or_default().ready;
+            let ready = &mut self.lane(lane).ready;
             match is_starved {
                 true => ready.push_front(id),
                 false => ready.push_back(id),

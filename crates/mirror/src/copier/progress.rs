@@ -48,7 +48,7 @@ impl Copier {
         };
         progress.failure = lasting(&self.failing);
         for copy in self.copies.values() {
-            progress.lag += copy.lag;
+            progress.lag += copy.lag.unwrap_or(0);
             progress.held_back += copy.held_back;
             progress.stopped += usize::from(copy.is_stopped());
             if let Some(why) = lasting(&copy.failing) {
@@ -85,7 +85,7 @@ impl Copier {
 
     fn holds_for_all(&self, condition: impl Fn(&Copy) -> bool) -> bool {
         let mut standings = self.topics.values().map(|it| &it.standing);
-        self.surveyed_at.is_some()
+        !self.topics.is_empty()
             && !standings.any(|it| matches!(it, Standing::New | Standing::Unknown(_)))
             && self.copies.values().all(condition)
     }
@@ -100,7 +100,7 @@ impl Copier {
     /// The lag of a topic once all its partitions are [verified](super::Mode::Verify). The error says why one has stopped.
     pub(crate) fn verified_lag(&self, topic: &str) -> Result<Option<u64>, String> {
         let copies = Some(self.copies_of(topic)?).filter(|it| !it.is_empty());
-        let lag = |copy: &Copy| matches!(copy.phase, Phase::Verified).then_some(copy.lag);
+        let lag = |copy: &Copy| copy.lag.filter(|_| matches!(copy.phase, Phase::Verified));
         Ok(copies.and_then(|it| it.into_iter().map(lag).sum()))
     }
 
@@ -112,10 +112,7 @@ impl Copier {
             return Err(format!("{topic}: {why}"));
         }
         let copies = found.partitions.iter().filter_map(|id| self.copies.get(id));
-        let copies = copies.map(|copy| match &copy.phase {
-            Phase::Stopped(why) => Err(why.clone()),
-            _ => Ok(copy),
-        });
+        let copies = copies.map(|copy| copy.why_stopped().map_or(Ok(copy), Err));
         copies.collect()
     }
 }

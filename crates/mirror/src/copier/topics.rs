@@ -1,6 +1,6 @@
 //! Follows the topics of both sides, and finds where each partition continues.
 
-use std::ops::Range;
+use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::time::Instant;
@@ -13,6 +13,9 @@ use crate::survey::{AT_ONCE, Standing, Survey, Surveyor};
 use pilgrimage_core::types::{Offset, Partition};
 use pilgrimage_kafka_client::Metadata;
 use pilgrimage_kafka_wire::ErrorCode;
+
+/// How long Kafka must not list a topic before its copy stops. A restarted broker lists none at first.
+const MISSING_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Copier {
     pub(super) fn begin_survey(&mut self) {
@@ -36,7 +39,11 @@ impl Copier {
         surveyor: Box<Surveyor>,
         survey: Result<Survey, Error>,
     ) -> Result<(), Error> {
-        let Survey { metadata, topics } = match survey {
+        let Survey {
+            metadata,
+            topics,
+            mut mirrors,
+        } = match survey {
             Ok(survey) => survey,
             Err(error) if error.is_retryable() => {
                 let since = self.failing.take().map_or_else(Instant::now, |it| it.0);
@@ -55,33 +62,54 @@ impl Copier {
                 let notes = notes.map(|note| Event::Changed(format!("{name}: {note}")));
                 self.events.extend(notes);
             }
-            let topic = self.follow(&name, known, standing);
-            self.topics.insert(name, topic);
+            let missing_since = (!metadata.topics.contains_key(&name)).then(|| {
+                known
+                    .as_ref()
+                    .and_then(|it| it.missing_since)
+                    .unwrap_or_else(Instant::now)
+            });
+            let may_return = self.mode != Mode::Verify
+                && missing_since.is_some_and(|it| it.elapsed() < MISSING_TIMEOUT);
+            let standing = match standing {
+                Standing::Refused(why) if may_return => Standing::Unknown(why),
+                standing => standing,
+            };
+            let (standing, partitions) = self.follow(&name, known, standing);
+            self.topics.insert(
+                name,
+                Topic {
+                    standing,
+                    partitions,
+                    missing_since,
+                },
+            );
         }
         before
             .into_values()
             .for_each(|it| self.forget(it.partitions));
         (self.surveyed_at, self.failing) = (Some(Instant::now()), None);
+        // A command with the wrong client file must not speak for the mirrors of another.
+        mirrors.retain(|_, it| it.origin.cluster_id == metadata.cluster_id);
+        self.mirrors = mirrors;
         self.brokers.clone_from(&metadata.brokers);
         self.begin_sync(surveyor, metadata);
         Ok(())
     }
 
-    /// The topic after a survey, with a copy for each of its partitions.
-    fn follow(&mut self, name: &str, known: Option<Topic>, standing: Standing) -> Topic {
+    /// What a topic is after a survey, with a copy for each of its partitions.
+    fn follow(
+        &mut self,
+        name: &str,
+        known: Option<Topic>,
+        standing: Standing,
+    ) -> (Standing, Vec<Id>) {
         let (before, mut partitions) = match known {
             Some(known) => (known.standing, known.partitions),
             None => (Standing::New, Vec::new()),
         };
         match (&before, &standing) {
             // Its partitions notice by themselves if anything is wrong.
-            (Standing::Mirrored(_), Standing::Unknown(_)) => {
-                let standing = before;
-                return Topic {
-                    standing,
-                    partitions,
-                };
-            }
+            (Standing::Mirrored(_), Standing::Unknown(_)) => return (before, partitions),
             (Standing::Mirrored(old), Standing::Mirrored(new))
                 if old.mirror.id == new.mirror.id => {}
             _ => self.forget(std::mem::take(&mut partitions)),
@@ -110,14 +138,12 @@ impl Copier {
             }
             (Standing::Refused(old), Standing::Refused(why)) if old == why => {}
             (_, Standing::Refused(why)) => {
-                self.events.push(Event::Stopped(format!("{name}: {why}")))
+                self.events.push(Event::Stopped(format!("{name}: {why}")));
+                self.reporter.hurry();
             }
             _ => {}
         }
-        Topic {
-            standing,
-            partitions,
-        }
+        (standing, partitions)
     }
 
     fn forget(&mut self, partitions: Vec<Id>) {
@@ -181,19 +207,21 @@ impl Copier {
                 }
             };
             let unseen = copy.fetched_at.map(|it| it.elapsed());
-            let cursor = match origin.deleted_before_copy(&here) {
-                Some(Range { start, end }) if self.mode == Mode::SkipDeleted => {
-                    let (topic, index, last) = (&copy.pair.name, copy.index, end - 1);
-                    self.events.push(Event::Changed(format!(
-                        "{topic}/{index}: skipping the offsets from {start} to {last}, which Kafka has deleted"
-                    )));
-                    Cursor::resume_anyway(&here, &origin, unseen)
-                }
-                _ => Cursor::resume(&here, &origin, unseen),
+            copy.lag = Some(
+                origin
+                    .offsets
+                    .end
+                    .saturating_sub(here.end.max(origin.offsets.start)),
+            );
+            copy.skipped =
+                (origin.deleted_before_copy(&here)).filter(|_| self.mode.allowed().skip_deleted);
+            let cursor = match copy.skipped {
+                Some(_) => Cursor::resume_anyway(&here, &origin, unseen),
+                None => Cursor::resume(&here, &origin, unseen),
             };
             match cursor {
                 Ok(cursor) => {
-                    (copy.phase, copy.heard_at) = (Phase::Copying(cursor, leader), None);
+                    (copy.phase, copy.asked_by_name_at) = (Phase::Copying(cursor, leader), None);
                     (copy.origin_end, copy.held_back) = (origin.offsets.end, 0);
                     self.queue(id, false);
                 }

@@ -1,7 +1,10 @@
 //! `mirror move`: waits until Kafka is quiet and the copies are complete, then hands groups and topics over.
 
+pub(crate) mod risks;
 pub(crate) mod rules;
 pub(crate) mod state;
+
+pub use risks::Risk;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,13 +13,12 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use crate::report::origin_offsets;
+use crate::copier::Mode;
 use crate::survey::{AT_ONCE, Standing, Survey, Surveyor, offsets_in};
-use crate::{Copier, Error, Mode, Patterns, Sides};
+use crate::{Allowed, Copier, Error, Patterns, Sides};
 use pilgrimage_api::v1::{MirrorMove, MovedGroup, MovedOffset};
 use pilgrimage_core::types::{Partition, TopicName};
-use pilgrimage_kafka_client::{Group, Which};
-use pilgrimage_kafka_wire::ErrorCode;
+use pilgrimage_kafka_client::{Group, Hidden, Which};
 use rules::{Here, Involved, Obstacle, Situation, needs_offsets, written_since_move};
 use state::{connect_topics, is_sink, state_pattern};
 
@@ -33,8 +35,8 @@ pub struct Handover {
     pub topics: Patterns,
     /// How long to wait for Kafka and for the copies, besides the quiet time.
     pub timeout: Duration,
-    /// Whether to leave behind other readers of the topics, and offsets in topics without a mirror.
-    pub force: bool,
+    /// The risks to accept. An empty list accepts the one that there is, unless there are several.
+    pub force: Option<Vec<Risk>>,
 }
 
 /// What has moved, now or before.
@@ -44,6 +46,9 @@ pub struct Moved {
     pub groups: BTreeMap<String, Vec<String>>,
     /// The topics that are writable.
     pub topics: Vec<String>,
+    /// The refusals that were overridden, a sentence each.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub accepted: Vec<String>,
 }
 
 fn topic_name(name: &str) -> Result<TopicName, Error> {
@@ -59,18 +64,11 @@ impl Handover {
     pub async fn run(&self, sides: &Sides, on_wait: impl Fn(&str)) -> Result<Moved, Error> {
         let mut surveyor = Surveyor::new(sides);
         let situation = self.await_quiet(sides, &mut surveyor, on_wait).await?;
-        let (client, mut moved) = (&sides.client, Moved::default());
-        let moving = situation
-            .topics
-            .iter()
-            .filter(|it| it.1.is_named && !self.force);
-        for (name, _) in moving.filter(|it| it.1.mirror.moved_at.is_none()) {
-            if let Some(why) = surveyor.keeps_less(&topic_name(name)?).await? {
-                return Err(Error::Refused(format!(
-                    "{name}: {why}; or accept that with --force"
-                )));
-            }
-        }
+        let client = &sides.client;
+        let mut moved = Moved {
+            accepted: situation.accepted(),
+            ..Moved::default()
+        };
         let mut commits = Vec::new();
         for group in situation.moving() {
             commits.extend(commits_of(&surveyor, group, &situation).await?);
@@ -96,8 +94,9 @@ impl Handover {
         }
         // Nothing here can stop a producer at Kafka, so one that has started meanwhile is reported.
         let survey = surveyor.survey(&Patterns::default()).await?;
-        for mirror in &promoted {
-            let ends = origin_offsets(&mut surveyor, &survey, mirror, Which::End).await?;
+        let names = Vec::from_iter(promoted.iter().map(|it| it.topic.as_str()));
+        let ends = surveyor.origin_offsets(&survey, &names, Which::End).await?;
+        for (mirror, ends) in promoted.iter().zip(ends) {
             written_since_move(mirror, &ends).map_or(Ok(()), |why| Err(Error::Refused(why)))?;
         }
         Ok(moved)
@@ -110,11 +109,12 @@ impl Handover {
         surveyor: &mut Surveyor,
         on_wait: impl Fn(&str),
     ) -> Result<Situation, Error> {
-        let mut copier = Copier::new(sides, Patterns::default(), Mode::Copy);
+        let mut copier = Copier::new(sides, Patterns::default(), Mode::Copy(Allowed::default()));
+        let hidden = surveyor.admin.hidden().await?;
         let (began, mut said) = (Instant::now(), BTreeSet::new());
         let (mut steady, mut steady_since) = (None, began);
         loop {
-            let why = match copier.alongside(self.observe(surveyor)).await? {
+            let why = match copier.alongside(self.observe(surveyor, hidden)).await? {
                 Ok(mut situation) => {
                     for (name, topic) in &mut situation.topics {
                         topic.copied = match &topic.mirror.moved_at {
@@ -161,8 +161,8 @@ impl Handover {
     }
 
     /// What Kafka has now. The ends of the copies are left for the caller.
-    async fn observe(&self, surveyor: &mut Surveyor) -> Result<Situation, Error> {
-        let metadata = surveyor.admin.metadata().await?;
+    async fn observe(&self, surveyor: &mut Surveyor, hidden: Hidden) -> Result<Situation, Error> {
+        let metadata = surveyor.metadata().await?;
         let mut groups = surveyor.admin.groups(&metadata).await?;
         for group in &mut groups {
             (group.offsets).retain(|topic, _| metadata.topics.contains_key(topic));
@@ -186,33 +186,17 @@ impl Handover {
         let all = read.chain(named.iter().chain(&state).copied());
         let all = Patterns::exactly(all.map(String::from));
         let survey = surveyor.survey(&all).await?;
-        let mut topics = BTreeMap::new();
-        for (name, standing) in &survey.topics {
-            let is_named = named.contains(name.as_str());
-            if let Some(mut topic) = involve(surveyor, &survey, (name, standing), is_named).await? {
-                if is_named {
-                    topic.settled_groups = surveyor.settled_groups(&topic.mirror, &groups).await?;
-                }
-                topics.insert(name.clone(), topic);
-            }
-        }
+        let topics = involve(surveyor, &survey, &named, &groups).await?;
         let is_left = |name: &&str| {
             !named.contains(name) && !matches!(survey.topics.get(*name), Some(Standing::Moved(_)))
         };
         let left_state = Vec::from_iter(state.into_iter().filter(is_left).map(String::from));
-        // Listing ACLs needs the same right as listing every group.
-        let denial = surveyor
-            .admin
-            .acl_count()
-            .await
-            .err()
-            .and_then(|it| it.code());
         Ok(Situation {
-            may_lack_groups: denial == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
+            hidden,
             left_state,
             connect_topics,
             named_groups: self.groups.clone(),
-            force: self.force,
+            force: self.force.clone(),
             groups,
             topics,
         })
@@ -222,42 +206,69 @@ impl Handover {
 const STILL_IN_USE: &str =
     "a topic is still written at Kafka, or a group still commits there: stop those services";
 
-/// None for a topic without a mirror that is only read.
+/// The surveyed topics, except those without a mirror that are only read.
 async fn involve(
     surveyor: &mut Surveyor,
     survey: &Survey,
-    (name, standing): (&str, &Standing),
-    is_named: bool,
-) -> Result<Option<Involved>, Error> {
-    let mirror = match standing {
-        Standing::Mirrored(pair) => pair.mirror.clone(),
-        Standing::Moved(mirror) => (**mirror).clone(),
-        Standing::New if !is_named => return Ok(None),
-        Standing::New => {
-            let why = format!("{name} is not mirrored: copy it with `pilgrimage mirror run`");
-            return Err(Error::Refused(why));
-        }
-        Standing::Unknown(why) | Standing::Refused(why) => {
-            return Err(Error::Refused(format!("{name}: {why}")));
-        }
-    };
-    let starts = origin_offsets(surveyor, survey, &mirror, Which::Start).await?;
-    // In this order, so that a write in between does not look like an open transaction.
-    let ends = origin_offsets(surveyor, survey, &mirror, Which::End).await?;
-    let stable_ends = origin_offsets(surveyor, survey, &mirror, Which::StableEnd).await?;
-    if ends.is_empty() || survey.is_recreated(&mirror) {
-        let why = format!("{name} was recreated at Kafka after its move, so its offsets differ");
+    named: &BTreeSet<&str>,
+    groups: &[Group],
+) -> Result<BTreeMap<String, Involved>, Error> {
+    let mut mirrors = Vec::new();
+    for (name, standing) in &survey.topics {
+        let why = match standing {
+            Standing::New if !named.contains(name.as_str()) => continue,
+            Standing::New => {
+                format!("{name} is not mirrored: copy it with `pilgrimage mirror run`")
+            }
+            Standing::Unknown(why) | Standing::Refused(why) => format!("{name}: {why}"),
+            Standing::Moved(mirror)
+                if survey.partitions(name) == 0 || survey.is_recreated(mirror) =>
+            {
+                format!("{name} was recreated at Kafka after its move, so its offsets differ")
+            }
+            Standing::Moved(mirror) => {
+                mirrors.push(&**mirror);
+                continue;
+            }
+            Standing::Mirrored(pair) => {
+                mirrors.push(&pair.mirror);
+                continue;
+            }
+        };
         return Err(Error::Refused(why));
     }
-    Ok(Some(Involved {
-        mirror,
-        is_named,
-        starts,
-        stable_ends,
-        ends,
-        copied: Vec::new(),
-        settled_groups: Vec::new(),
-    }))
+    let names = Vec::from_iter(mirrors.iter().map(|it| it.topic.as_str()));
+    let starts = surveyor
+        .origin_offsets(survey, &names, Which::Start)
+        .await?;
+    // In this order, so that a write in between does not look like an open transaction.
+    let ends = surveyor.origin_offsets(survey, &names, Which::End).await?;
+    let stable_ends = surveyor
+        .origin_offsets(survey, &names, Which::StableEnd)
+        .await?;
+    let mut topics = BTreeMap::new();
+    for ((mirror, starts), (ends, stable_ends)) in mirrors
+        .into_iter()
+        .zip(starts)
+        .zip(ends.into_iter().zip(stable_ends))
+    {
+        let mut topic = Involved {
+            mirror: mirror.clone(),
+            is_named: named.contains(mirror.topic.as_str()),
+            starts,
+            stable_ends,
+            ends,
+            copied: Vec::new(),
+            settled_groups: Vec::new(),
+            keeps_less: None,
+        };
+        if topic.is_named && mirror.moved_at.is_none() {
+            topic.settled_groups = surveyor.settled_groups(mirror, groups).await?;
+            topic.keeps_less = surveyor.keeps_less(&topic_name(&mirror.topic)?).await?;
+        }
+        topics.insert(mirror.topic.clone(), topic);
+    }
+    Ok(topics)
 }
 
 /// The offsets of a group that remain to be copied, by topic.

@@ -2,12 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::state::{is_sink, state_pattern};
+use super::risks::{Risk, unmirrored_offsets};
 use pilgrimage_api::v1::Mirror;
-use pilgrimage_kafka_client::{Committed, Group, GroupKind};
-
-/// The most group names in one message.
-const NAMED_GROUPS: usize = 10;
+use pilgrimage_kafka_client::{Committed, Group, GroupKind, Hidden};
 
 /// Why the move does not happen now.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,16 +29,18 @@ pub(crate) struct Involved {
     pub(crate) copied: Vec<Option<u64>>,
     /// Of a named topic: the groups that have moved, and have not gone on at Kafka.
     pub(crate) settled_groups: Vec<String>,
+    /// Of a named topic: how its mirror removes records that Kafka keeps.
+    pub(crate) keeps_less: Option<String>,
 }
 
 /// What a move is asked for, and what Kafka has.
 #[derive(Debug, Clone)]
 pub(crate) struct Situation {
     pub(crate) named_groups: Vec<String>,
-    pub(crate) force: bool,
+    pub(crate) force: Option<Vec<Risk>>,
     /// All that the login may describe.
     pub(crate) groups: Vec<Group>,
-    pub(crate) may_lack_groups: bool,
+    pub(crate) hidden: Hidden,
     /// The topics that may hold state of a named group, have not moved, and are not named.
     pub(crate) left_state: Vec<String>,
     /// The topics of each Kafka Connect cluster.
@@ -89,8 +88,9 @@ impl Situation {
     /// A refusal if there is one, because no wait ends that; otherwise the first reason to wait.
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         let groups = self.named_groups.iter().map(|id| self.of_group(id));
-        let topics = self.topics.values().map(|topic| self.of_topic(topic));
+        let topics = self.topics.values().map(Self::of_topic);
         let all = groups.chain(topics).filter_map(Result::err);
+        let all = all.chain(self.unaccepted());
         all.min_by_key(|it| matches!(it, Obstacle::Wait(_)))
     }
 
@@ -110,27 +110,12 @@ impl Situation {
             group.filter(|it| it.has_members || !it.is_stable || !it.offsets.is_empty())
         else {
             return Err(Obstacle::Refuse(format!(
-                "Kafka has no group {id} with committed offsets, or this login may not describe it"
+                "Kafka has no group {id} with committed offsets, or this login may not describe it or its topics"
             )));
         };
-        if let Some(why) = self.leaves_state(id).filter(|_| !self.force) {
-            return Err(Obstacle::Refuse(why));
-        }
-        let missing = group
-            .offsets
-            .keys()
-            .find(|it| !self.topics.contains_key(*it));
         let has_none = !group.offsets.keys().any(|it| self.topics.contains_key(it));
-        if let Some(topic) = missing.filter(|_| !self.force || has_none) {
-            let or_force = if has_none {
-                ""
-            } else {
-                ", or leave it out with --force"
-            };
-            return Err(Obstacle::Refuse(format!(
-                "group {id} has offsets in {topic}, which is not mirrored: copy it with `pilgrimage mirror run`\
-                 {or_force}"
-            )));
+        if let Some(topic) = group.offsets.keys().next().filter(|_| has_none) {
+            return Err(Obstacle::Refuse(unmirrored_offsets(id, topic)));
         }
         if group.has_members {
             let why = format!("group {id} has members at Kafka: stop its consumers");
@@ -166,80 +151,10 @@ impl Situation {
         Ok(())
     }
 
-    /// Says so if the group's application would move without its state.
-    fn leaves_state(&self, id: &str) -> Option<String> {
-        for topic in &self.left_state {
-            if let Some(pattern) = state_pattern(id, topic, &self.groups) {
-                return Some(format!(
-                    "group {id} is a Streams application, and would lose its state in {topic}: copy its topics with \
-                     `pilgrimage mirror run '{pattern}'` and move them with --topic '{pattern}', or leave them with --force"
-                ));
-            }
-        }
-        // Nothing tells to which of several clusters a connector belongs.
-        let is_left = |topics: &[String; 3]| topics.iter().any(|it| self.left_state.contains(it));
-        let topics = self.connect_topics.first()?.join(",");
-        (is_sink(id) && self.connect_topics.iter().all(is_left)).then(|| {
-            format!(
-                "group {id} belongs to Kafka Connect, whose sources would start over without the topics of its \
-                 workers: copy them with `pilgrimage mirror run {topics}` and move them with --topic {topics}, or \
-                 leave them with --force"
-            )
-        })
-    }
-
-    /// Says so if the topic holds the state of an application that stays at Kafka.
-    fn takes_state(&self, topic: &str) -> Option<Obstacle> {
-        let mut others = (self.groups.iter()).filter(|it| !self.named_groups.contains(&it.id));
-        let is_of_connect = self.connect_topics.iter().flatten().any(|it| it == topic);
-        others.find_map(|group| match (group.kind, &group.id) {
-            (GroupKind::Connect, id) => (is_of_connect && group.has_members).then(|| {
-                Obstacle::Wait(format!(
-                    "the Kafka Connect workers of group {id} still run at Kafka, and may keep their state in {topic}: \
-                     stop them, or use --force if the topic is not theirs"
-                ))
-            }),
-            (_, id) => state_pattern(id, topic, &self.groups).map(|_| {
-                Obstacle::Refuse(format!(
-                    "{topic} holds state of group {id}, which does not move with it: leave the topic out, move that \
-                     group too, or go on with --force"
-                ))
-            }),
-        })
-    }
-
-    fn of_topic(&self, topic: &Involved) -> Result<(), Obstacle> {
-        let (mirror, name) = (&topic.mirror, &topic.mirror.topic);
-        if mirror.moved_at.is_some() {
-            let written = written_since_move(mirror, &topic.ends).filter(|_| !self.force);
-            return written.map_or(Ok(()), |why| {
-                Err(Obstacle::Refuse(format!("{why}; then go on with --force")))
-            });
-        }
-        let others = (self.groups.iter()).filter(|it| !self.named_groups.contains(&it.id));
-        let readers = others.filter(|it| reads_at_kafka(it, name, &topic.settled_groups));
-        let readers = Vec::from_iter(readers.map(|it| it.id.as_str()).take(NAMED_GROUPS));
-        if topic.is_named && !readers.is_empty() && !self.force {
-            return Err(Obstacle::Refuse(format!(
-                "these groups still read {name} at Kafka, and would miss what is written here: {}. Move them with \
-                 --group, delete them at Kafka, or leave them behind with --force",
-                readers.join(", ")
-            )));
-        }
-        if topic.is_named && !self.force {
-            self.takes_state(name).map_or(Ok(()), Err)?;
-        }
-        let share = self.groups.iter().find(|it| it.kind == GroupKind::Share);
-        if let Some(Group { id, .. }) = share.filter(|_| topic.is_named && !self.force) {
-            return Err(Obstacle::Refuse(format!(
-                "the share group {id} may still read {name} at Kafka: delete it there, or go on with --force"
-            )));
-        }
-        if topic.is_named && self.may_lack_groups && !self.force {
-            return Err(Obstacle::Refuse(format!(
-                "Kafka may hide groups that still read {name} from this login: allow it Describe on the cluster, or \
-                 go on with --force"
-            )));
+    fn of_topic(topic: &Involved) -> Result<(), Obstacle> {
+        let name = &topic.mirror.topic;
+        if topic.mirror.moved_at.is_some() {
+            return Ok(());
         }
         for (index, end) in topic.ends.iter().enumerate() {
             let copied = topic.copied.get(index).copied().flatten();
@@ -349,15 +264,16 @@ mod tests {
             ends: vec![10],
             copied: vec![Some(10)],
             settled_groups: Vec::new(),
+            keeps_less: None,
         }
     }
 
     fn outcome(change: impl FnOnce(&mut Situation, &mut Involved)) -> &'static str {
         let mut situation = Situation {
             named_groups: vec!["g".into()],
-            force: false,
+            force: None,
             groups: vec![group("g", 5)],
-            may_lack_groups: false,
+            hidden: Hidden::default(),
             left_state: Vec::new(),
             connect_topics: Vec::new(),
             topics: BTreeMap::new(),
@@ -401,7 +317,8 @@ mod tests {
             "refuse"
         );
         assert_eq!(outcome(|_, it| it.mirror.moved_at = Some(vec![10])), "move");
-        assert_eq!(outcome(|all, _| all.may_lack_groups = true), "refuse");
+        assert_eq!(outcome(|all, _| all.hidden.groups = true), "refuse");
+        assert_eq!(outcome(|all, _| all.hidden.topics = true), "refuse");
         let with_state = |other: &str| {
             outcome(|all, it| {
                 all.left_state.push("g-2-counts-changelog".into());
@@ -416,16 +333,31 @@ mod tests {
             ..group("share", 0)
         };
         assert_eq!(outcome(|all, _| all.groups.push(share)), "refuse");
-        let with_reader = |force, has_moved: bool| {
+        let with_reader = |force: bool, has_moved: bool| {
             outcome(|all, it| {
                 all.groups.push(group("other", 3));
-                all.force = force;
+                all.force = force.then(Vec::new);
                 it.settled_groups.extend(has_moved.then(|| "other".into()));
             })
         };
         assert_eq!(with_reader(false, false), "refuse");
         assert_eq!(with_reader(true, false), "move");
         assert_eq!(with_reader(false, true), "move");
+    }
+
+    #[test]
+    fn accepting_one_risk_accepts_no_other() {
+        let with_two = |force: &[Risk]| {
+            outcome(|all, it| {
+                all.groups.push(group("other", 3));
+                it.keeps_less = Some("its retention is shorter".into());
+                all.force = Some(force.into());
+            })
+        };
+        assert_eq!(with_two(&[]), "refuse");
+        assert_eq!(with_two(&[Risk::Readers]), "refuse");
+        assert_eq!(with_two(&[Risk::Retention, Risk::HiddenTopics]), "refuse");
+        assert_eq!(with_two(&[Risk::Retention, Risk::Readers]), "move");
     }
 
     #[test]

@@ -76,11 +76,14 @@ pub(super) const PURE: &[&str] = &[
     "crates/tier/src/names.rs",
     "crates/schedules/src/declarations.rs",
     "crates/schedules/src/timetable.rs",
+    "crates/mirror/src/acls/export.rs",
     "crates/mirror/src/committed.rs",
     "crates/mirror/src/cursor.rs",
+    "crates/mirror/src/handover/risks.rs",
     "crates/mirror/src/handover/rules.rs",
-    "crates/mirror/src/oversized.rs",
     "crates/mirror/src/patterns.rs",
+    "crates/mirror/src/rebuild.rs",
+    "crates/mirror/src/records.rs",
     "crates/mirror/src/settings.rs",
     "crates/sources/src/activity.rs",
     "crates/sources/src/event.rs",
@@ -182,6 +185,8 @@ pub(super) const IMPURE_BUT: &[(&str, &str, &str)] = &[
 /// How often a file names a lock. The numbers may fall, and the list with them; a file that is
 /// not listed has none.
 pub(super) const LOCKS: &[(&str, usize)] = &[
+    // The token for Kafka: connections that open together wait for one request and share it.
+    ("crates/kafka-client/src/oauth.rs", 1),
     // The open parts of transactions: the writer adds them, whoever asks the coordinators takes them out.
     ("crates/storage/src/parts.rs", 2),
     // The ends of epochs that readers have found: each looks first, and adds its own.
