@@ -3,7 +3,7 @@
 import * as api from "./api.js";
 import { FormError, formDialog } from "./dialog.js";
 import { field, h, iconButton, select, toast } from "./dom.js";
-import { actionPreview } from "./preview.js";
+import { previewDialog } from "./preview.js";
 import { ROLES, checkboxes, securityPage, textInput } from "./security.js";
 
 /** @typedef {{ id: string, principal: string, effect: string, operations: string[], resource: string, name: string, kafka_operation?: string }} Acl */
@@ -82,15 +82,14 @@ function addDialog(done) {
  * @param {() => void} done
  */
 function deleteDialog(acl, done) {
-  const preview = actionPreview("delete", "acl", acl.id);
-  formDialog({
+  previewDialog({
     title: "Delete this ACL?",
     intro: `The rule “${summaryOf(acl)}” stops applying, also to open streams.`,
-    content: preview.element,
     action: "Delete ACL",
     kind: "danger",
-    async submit() {
-      await preview.run((query) => api.deleteAcl(acl.id, query));
+    step: () => ({ action: "delete", kind: "acl", name: acl.id }),
+    async send(query) {
+      await api.deleteAcl(acl.id, query);
       toast("ACL deleted.");
       done();
     },

@@ -19,7 +19,7 @@ export function setParams(values) {
     if (value === "") query.delete(name);
     else query.set(name, value);
   }
-  history.replaceState(null, "", `${path || "#/"}${query.size === 0 ? "" : `?${query}`}`);
+  history.replaceState(history.state, "", `${path || "#/"}${query.size === 0 ? "" : `?${query}`}`);
 }
 
 /**

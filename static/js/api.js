@@ -5,14 +5,18 @@ import { byName } from "./format.js";
 import { elements, members } from "./json.js";
 import { isAnonymous, user } from "./session.js";
 
+const jsonText = (value) => (typeof value === "string" ? value : JSON.stringify(value));
+
 /** A request that failed: the node's problem document, or that no node answered. */
 export class ApiError extends Error {
-  constructor(detail, { status = 0, code = "unreachable", start_offset } = {}) {
+  constructor(detail, { status = 0, code = "unreachable", start_offset, outcome = "refused" } = {}) {
     super(detail);
     this.status = status;
     this.code = code;
     /** Where reading can go on. */
     this.start_offset = start_offset;
+    /** `unknown` if a change may have been made all the same. */
+    this.outcome = outcome;
     /** Whether the logged-in user lacks a permission. */
     this.denied = false;
   }
@@ -24,12 +28,14 @@ export class ApiError extends Error {
 }
 
 async function problemOf(response) {
+  // A proxy does not know what the node has done.
+  const likely = response.status < 500 ? "refused" : "unknown";
   try {
     // The schema registry's errors have a `message` and an `error_code` instead.
-    const { detail, title, message, code, error_code, start_offset } = await response.json();
-    return new ApiError(detail || title || message, { status: response.status, code: code ?? error_code, start_offset });
+    const { detail, title, message, code, error_code, start_offset, outcome } = await response.json();
+    return new ApiError(detail || title || message, { status: response.status, code: code ?? error_code, start_offset, outcome: outcome ?? likely });
   } catch {
-    return new ApiError(`The node responded with ${response.status} ${response.statusText}.`, { status: response.status, code: "unknown" });
+    return new ApiError(`The node responded with ${response.status} ${response.statusText}.`, { status: response.status, code: "unknown", outcome: likely });
   }
 }
 
@@ -53,13 +59,18 @@ export function onWarning(handler) {
  */
 const denials = new WeakMap();
 
+let changes = 0;
+
+/** Grows with each change that this page sends, after which what it has cached may be outdated. */
+export const changeCount = () => changes;
+
 /**
  * Sends a request; returns its response, or throws an `ApiError`.
  * @param {string} method
  * @param {string} path
- * @param {{ query?: object, body?: string, headers?: object, signal?: AbortSignal }} [options]
+ * @param {{ query?: object, body?: string, headers?: object, signal?: AbortSignal, isRead?: boolean }} [options]
  */
-export async function request(method, path, { query, body, headers: extra, signal } = {}) {
+export async function request(method, path, { query, body, headers: extra, signal, isRead = method === "GET" } = {}) {
   const denial = method === "GET" && denials.get(signal)?.get(path);
   if (denial) throw denial;
   const caller = user();
@@ -75,14 +86,17 @@ export async function request(method, path, { query, body, headers: extra, signa
   try {
     response = await fetch(BASE_URL + address, { method, headers, body, signal, cache: "no-store" });
   } catch (cause) {
-    if (signal?.aborted) throw cause;
-    throw new ApiError(`No response from ${location.host}. Check that the node is running and reachable from here.`);
+    if (signal?.aborted && signal.reason.name !== "TimeoutError") throw cause;
+    throw new ApiError(`No response from ${location.host}. Check that the node is running and reachable from here.`, { outcome: isRead ? "refused" : "unknown" });
+  } finally {
+    if (!isRead) changes += 1;
   }
   // Reads are polled, and would repeat their warning.
-  const warning = method !== "GET" && response.headers.get("Pilgrimage-Warning");
+  const warning = !isRead && response.headers.get("Pilgrimage-Warning");
   if (warning) warned(warning);
   if (response.ok) return response;
   const error = await problemOf(response);
+  if (isRead) error.outcome = "refused";
   // A late 401 for an earlier session must not end the current one.
   if (error.status === 401 && caller === user()) unauthorized();
   error.denied = error.status === 403 && error.code !== "origin_not_allowed" && !isAnonymous();
@@ -96,8 +110,91 @@ export async function json(...args) {
   return { status: response.status, body: response.status === 204 ? null : await response.json() };
 }
 
-/** @type {(path: string) => Promise<boolean>} */
-export const exists = (path) => json("GET", path).then(() => true, (error) => (error.notFound ? false : Promise.reject(error)));
+/**
+ * The route of a topic, group, queue, subscription, schedule, source, user or subject.
+ * @param {string} kind
+ * @param {string} name
+ */
+export function objectPath(kind, name) {
+  // Browsers remove "." and ".." from a path, which would lead to another route.
+  if (/^\.{0,2}$/.test(name)) throw new Error(`“${name}” is not a valid name.`);
+  if (kind === "subject") return `/subjects/${encodeURIComponent(name)}/versions`;
+  // A path may hold "@" and "+" as they are, which keeps names readable in the audit log.
+  return `/v1/${kind}s/${encodeURIComponent(name).replace(/%40|%2B/g, decodeURIComponent)}`;
+}
+
+/**
+ * Throws if an object is known to be missing, or with `isNew` to exist. This explains a refusal, which has no code for either.
+ * @param {{ kind: string, name: string, isNew?: boolean }} target
+ */
+export async function checkExistence({ kind, name, isNew = false }) {
+  const exists = await json("GET", objectPath(kind, name)).then(() => true, (error) => (error.notFound ? false : undefined));
+  if (exists !== isNew) return;
+  throw isNew ? new ApiError(`The ${kind} ${name} exists already, and was not changed.`, { status: 409, code: "exists" })
+    : new ApiError(`There is no ${kind} ${name}. It may have been deleted, and was not created again.`, { status: 404, code: "missing" });
+}
+
+/**
+ * The node's routes create what is missing and change what is there. This lets `send` do only the one that `isNew` says.
+ * @template Result
+ * @param {{ kind: string, name: string, isNew?: boolean }} target
+ * @param {(headers: object) => Promise<Result>} send
+ * @returns {Promise<Result>}
+ */
+export async function conditionally(target, send) {
+  try {
+    return await send({ [target.isNew ? "If-None-Match" : "If-Match"]: "*" });
+  } catch (error) {
+    if (error.status === 400 || error.status === 409) await checkExistence(target);
+    throw error;
+  }
+}
+
+/**
+ * Creates or changes a queue, subscription, schedule, source or user, and returns it. `settings` may be JSON text.
+ * @param {{ kind: string, name: string, isNew?: boolean, settings?: object | string }} change
+ * @param {object} [query]
+ */
+export async function put(change, query) {
+  const options = { query, body: jsonText(change.settings) };
+  return (await conditionally(change, (headers) => json("PUT", objectPath(change.kind, change.name), { ...options, headers }))).body;
+}
+
+/**
+ * Deletes an object.
+ * @param {{ kind: string, name: string }} target
+ * @param {object} [query]
+ */
+export async function remove({ kind, name }, query) {
+  await json("DELETE", objectPath(kind, name), { query });
+}
+
+/** The idempotency keys of the writes that may have been stored, by request. */
+const unconfirmed = new Map();
+
+/**
+ * Sends a request that appends a record. After a lost response, the same request has the same idempotency key, and so
+ * appends nothing more. `isRepeated` says that an earlier attempt had stored it.
+ * @param {string} path
+ * @param {{ query?: object, body?: string, headers?: object }} [options]
+ */
+export async function writeOnce(path, options = {}) {
+  const id = JSON.stringify([path, options.query, options.body]);
+  // `randomUUID` is missing without HTTPS.
+  const key = unconfirmed.get(id) ?? crypto.getRandomValues(new Uint32Array(4)).join("-");
+  try {
+    const response = await request("POST", path, { ...options, headers: { ...options.headers, "Idempotency-Key": key } });
+    const body = await response.json().catch(() => Promise.reject(new ApiError("The response was cut off.", { outcome: "unknown" })));
+    unconfirmed.delete(id);
+    return { body, isRepeated: response.headers.has("Idempotent-Replayed") };
+  } catch (error) {
+    if (error.outcome === "unknown") {
+      unconfirmed.set(id, key);
+      Object.assign(error, { title: "The record may have been stored", advice: "You can send it again: it is stored only once." });
+    }
+    throw error;
+  }
+}
 
 const topicPath = (topic) => `/v1/topics/${encodeURIComponent(topic)}`;
 
@@ -108,11 +205,12 @@ export function recordsPath(topic, partition) {
 
 /**
  * What a step would give up, and why the node would refuse it. Nothing is changed.
- * @param {{ action: string, kind: string, name: string, settings?: object }} step
- * @param {AbortSignal} [signal]
+ * @param {{ action: string, kind: string, name: string, settings?: object | string }} step Its `settings` may be JSON text.
  */
-export async function dryRun(step, signal) {
-  return (await json("POST", "/v1/dry-run", { body: JSON.stringify({ step }), signal })).body;
+export async function dryRun({ action, kind, name, settings }) {
+  const step = JSON.stringify({ action, kind, name });
+  const body = `{"step":${settings === undefined ? step : `{"settings":${jsonText(settings)},${step.slice(1)}`}}`;
+  return (await json("POST", "/v1/dry-run", { body, isRead: true })).body;
 }
 
 /** The node, its load and its storage. */
@@ -156,9 +254,9 @@ export async function changeTopic(name, settings, query) {
   return (await json("PATCH", topicPath(name), { query, body: JSON.stringify(settings) })).body;
 }
 
-/** Deletes a topic and all of its records. */
-export async function deleteTopic(name, query) {
-  await json("DELETE", topicPath(name), { query });
+/** Deletes a partition's records below an offset. */
+export async function trim(name, { partition, before }, query) {
+  await json("DELETE", recordsPath(name, partition), { query: { before, ...query } });
 }
 
 /** Seals and compacts a topic; returns what was removed. */
@@ -190,16 +288,18 @@ export async function partitions(name, signal) {
   return (await json("GET", `${topicPath(name)}/partitions`, { signal })).body.partitions;
 }
 
-/** A page of records as raw JSON texts, and where to go on. */
+/** A page of records as raw JSON texts, where to go on, and the `gaps` that were skipped. */
 export async function records(name, partition, query, signal) {
   const page = members(await (await request("GET", recordsPath(name, partition), { query, signal })).text());
-  return { records: elements(page.get("records") ?? "[]"), next: JSON.parse(page.get("next") ?? '""') };
+  return { records: elements(page.get("records") ?? "[]"), next: JSON.parse(page.get("next") ?? '""'), gaps: JSON.parse(page.get("gaps") ?? "[]") };
 }
 
-/** Appends one record; `fields` maps its members to raw JSON, so that a value goes out as typed. */
+/** Appends one record to a topic that exists; `fields` maps its members to raw JSON, so that a value goes out as typed. */
 export async function produce(name, fields, query) {
   const record = Object.entries(fields).map(([member, raw]) => `${JSON.stringify(member)}:${raw}`).join(",");
-  return (await json("POST", `${topicPath(name)}/records`, { query, body: `{"records":[{${record}}]}` })).body;
+  const options = { query, body: `{"records":[{${record}}]}` };
+  const { body, isRepeated } = await conditionally({ kind: "topic", name }, (headers) => writeOnce(`${topicPath(name)}/records`, { ...options, headers }));
+  return { ...body, isRepeated };
 }
 
 const nodePath = (node) => `/v1/nodes/${encodeURIComponent(node)}`;
@@ -259,8 +359,8 @@ export async function cancelReassign(topic, partition) {
 }
 
 /** Lets the partitions of a topic go on whose complete copies are lost, without what only those had. */
-export async function recover(topic) {
-  return (await json("POST", `${topicPath(topic)}/recover`, { body: JSON.stringify({ accept_data_loss: true }) })).body;
+export async function recover(topic, query) {
+  return (await json("POST", `${topicPath(topic)}/recover`, { query, body: JSON.stringify({ accept_data_loss: true }) })).body;
 }
 
 /** Makes a node lead a partition; `unclean`: although it may lack acknowledged records. */
@@ -294,11 +394,6 @@ export async function group(name, signal) {
   return (await json("GET", groupPath(name), { signal })).body;
 }
 
-/** Forgets a group or, with a topic, how far it is there. */
-export async function deleteGroup(name, topic, query) {
-  await json("DELETE", groupPath(name), { query: { topic, ...query } });
-}
-
 /** The queues, by name, and why some may be `missing`. */
 export async function queues(signal) {
   return listed("queues", signal);
@@ -321,12 +416,6 @@ export function queueReport(name, signal) {
   return json("GET", `${queuePath(name)}/report`, { signal }).then(({ body }) => body, (error) => (signal.aborted ? Promise.reject(error) : undefined));
 }
 
-/** Makes a queue, or changes settings of one that is there; `created` says which. */
-export async function putQueue(name, settings, query) {
-  const { status } = await json("PUT", queuePath(name), { query, body: JSON.stringify(settings) });
-  return { created: status === 201 };
-}
-
 /**
  * Pauses or resumes a queue.
  * @param {string} name
@@ -336,34 +425,25 @@ export async function controlQueue(name, action) {
   await request("POST", `${queuePath(name)}/${action}`);
 }
 
-/** Forgets a queue. */
-export async function deleteQueue(name, query) {
-  await json("DELETE", queuePath(name), { query });
-}
-
 /**
- * Redrives at most `max` dead letters in short requests, and returns how many.
+ * Redrives at most `max` dead letters in short requests, and yields how many so far.
  * @param {string} path The route of the queue or subscription.
  * @param {number} max
- * @returns {Promise<number>}
  */
-export async function redriveAt(path, max) {
+export async function* redrive(path, max) {
   let total = 0;
   for (let until = "now"; until; ) {
     const { body } = await json("POST", `${path}/redrive`, { headers: { "Pilgrimage-Until": until }, body: JSON.stringify({ max: max - total }) });
     total += body.redriven;
     until = body.until;
+    yield total;
   }
-  return total;
 }
 
-/** @type {(name: string, max: number) => Promise<number>} */
-export const redrive = (name, max) => redriveAt(queuePath(name), max);
-
 /** Sets offsets of a group, or of a queue; with `dry_run` it only says what would happen. */
-export async function resetOffsets({ group: name, queue }, request, signal, query) {
-  const path = name === undefined ? queuePath(queue) : groupPath(name);
-  return (await json("PUT", `${path}/offsets`, { query, body: JSON.stringify(request), signal })).body.offsets;
+export async function resetOffsets({ kind, name, settings }, query) {
+  const options = { query, body: JSON.stringify(settings), isRead: settings.dry_run };
+  return (await conditionally({ kind, name }, (headers) => json("PUT", `${objectPath(kind, name)}/offsets`, { ...options, headers }))).body.offsets;
 }
 
 /** The caller's name, roles and authentication method. */
@@ -395,22 +475,9 @@ export async function changePassword(current_password, password) {
   await request("POST", "/v1/password", { body: JSON.stringify({ current_password, password }) });
 }
 
-// A path may hold "@" and "+" as they are, which keeps names readable in the audit log.
-const userPath = (name) => `/v1/users/${encodeURIComponent(name).replace(/%40|%2B/g, decodeURIComponent)}`;
-
 /** All users. */
 export async function users(signal) {
   return (await json("GET", "/v1/users", { signal })).body.users;
-}
-
-/** Creates a user, or changes the fields that `patch` has. */
-export async function putUser(name, patch) {
-  await json("PUT", userPath(name), { body: JSON.stringify(patch) });
-}
-
-/** Deletes a user with all API keys and ACLs. */
-export async function deleteUser(name, query) {
-  await json("DELETE", userPath(name), { query });
 }
 
 /** All API keys, without their secrets. */

@@ -1,14 +1,16 @@
 // Reading messages from a place in the log. The newest are shown last come, first; from any other
-// place they are shown in the order of the log.
+// place they are shown oldest first. Partitions are merged by time.
 
 import { param, setParams } from "./address.js";
 import * as api from "./api.js";
-import { announce, button, curlHint, failure, field, h, notice, saveFile, select } from "./dom.js";
-import { count, plural, time } from "./format.js";
+import { announce, button, curlHint, failure, field, h, notice, poll, saveFile, select } from "./dom.js";
+import { count, plural } from "./format.js";
 import { mapInTurns, newestFirst } from "./newest.js";
+import { oldestFirst } from "./oldest.js";
 import { partitionChoice } from "./partition.js";
 import { endBeforeGap, pages } from "./read.js";
 import { decodeChoice, ndjsonLine, recordHead, recordLine } from "./record.js";
+import { timeField } from "./time_field.js";
 
 /** Up to this many partitions, a whole page of each is read for the newest messages. More share that effort. */
 const PARTITIONS_AT_ONCE = 32;
@@ -25,18 +27,14 @@ const FILTERS = {
 /** Records between the start and the end of these ranges. */
 const sizeOf = (ranges) => [...ranges.values()].reduce((total, { start, end }) => total + Math.max(0, end - start), 0);
 
-/** The parts of `ranges` at or after `next`, which is `OFFSET` for one partition and `PARTITION:OFFSET,...` for all. */
-function rangesFrom(ranges, next, partition) {
-  const entries = partition === null ? next.split(",").map((entry) => entry.split(":")) : [[partition, next]];
-  const offsets = new Map(entries.map(([p, offset]) => [Number(p), Number.parseInt(offset, 10) || 0]));
-  return new Map([...ranges].map(([p, range]) => [p, { ...range, start: Math.max(range.start, offsets.get(p) ?? 0) }]));
-}
+/** How often an empty view looks whether the page knows of a first record. */
+const EMPTY_POLL_MS = 500;
 
-/** Fills the view. */
+/** Fills the view. Returns what to call after a record has been published. */
 export function browse(root, signal, topic, partitions) {
   const from = select([["newest", "Newest"], ["earliest", "Oldest"], ["offset", "Offset"], ["time", "Time"]], "newest", { name: "from" });
   const offset = h("input", { type: "text", name: "offset", inputmode: "numeric", value: "0", autocomplete: "off" });
-  const moment = h("input", { type: "datetime-local", name: "time", step: "1", value: time(Date.now() - 3_600_000).slice(0, 19).replace(" ", "T") });
+  const moment = timeField("Time", "time");
   const partition = partitionChoice(topic.partitions);
   const limit = select(["25", "50", "100", "500"].map((n) => [n, n]), "50", { name: "limit" });
   const by = select([["", "None"], ...Object.entries(FILTERS).map(([id, { label }]) => [id, label])], "", { name: "filter" });
@@ -46,7 +44,6 @@ export function browse(root, signal, topic, partitions) {
   const copies = h("input", { type: "checkbox", name: "redriven", onchange: () => guarded(read) });
   const choices = [h("label", { class: "check" }, copies, "Show redriven copies"), decoding.element];
   const offsetField = field("Offset", offset);
-  const momentField = field("Time", moment);
   const valueField = field("Filter value", value);
 
   const summary = h("p", { class: "hint" });
@@ -62,12 +59,21 @@ export function browse(root, signal, topic, partitions) {
   const foot = h("div", { class: "row center" });
   let shown = [];
   let corrupt = false;
+  /** Whether the last read found that there are no records at all. */
+  let isEmpty = false;
   let reading = new AbortController();
   signal.addEventListener("abort", () => reading.abort());
 
+  const chosenOf = (all) => all.filter((p) => partition.value() === null || p.partition === partition.value());
+
+  async function loadRanges(current) {
+    return new Map(chosenOf(await api.partitions(topic.name, current)).map((p) =>
+      [p.partition, { start: p.log_start, end: p.high_watermark, recordBytes: p.unpacked_bytes / Math.max(1, p.log_end - p.log_start) }]));
+  }
+
   function arrange() {
     offsetField.hidden = from.value !== "offset";
-    momentField.hidden = from.value !== "time";
+    moment.element.hidden = from.value !== "time";
     valueField.hidden = by.value === "";
     value.placeholder = FILTERS[by.value]?.placeholder ?? "";
     if (from.value === "offset" && partition.value() === null && 1 < topic.partitions) partition.control.value = "0";
@@ -83,17 +89,15 @@ export function browse(root, signal, topic, partitions) {
       if (control.selectedIndex === -1) control.value = usual;
     }
     // The link has UTC, so it means the same moment in every time zone.
-    const at = Date.parse(param("time"));
-    if (!Number.isNaN(at)) moment.value = time(at).slice(0, 19).replace(" ", "T");
+    if (param("time") !== null) moment.set(param("time"));
     decoding.control.checked = param("decode") !== "false";
     copies.checked = param("redriven") === "true";
   }
 
   function writeAddress() {
-    const at = new Date(moment.value);
     setParams({
       ...Object.fromEntries(linked.map(({ name, control, usual }) => [name, control.value === usual || control.parentElement?.hidden ? "" : control.value])),
-      time: momentField.hidden ? "" : at.toJSON() ?? "",
+      time: moment.element.hidden ? "" : moment.read(),
       decode: decoding.control.checked ? "" : "false",
       redriven: copies.checked ? "true" : "",
     });
@@ -124,11 +128,11 @@ export function browse(root, signal, topic, partitions) {
   function emptyNotice(wanted, rest) {
     if (wanted.filter && rest) return notice("empty", "No matches so far", "There are more messages to search.");
     if (wanted.filter) return notice("empty", "No matching messages", "Change the search, the filter or the start position. A filter matches the exact value.");
-    const mine = partitions().filter((p) => wanted.partition === null || p.partition === wanted.partition);
-    if (mine.some((p) => p.state !== "online")) return notice("empty", "The messages are unavailable", "A partition has no reachable leader. See the Cluster page for what to do.");
-    if (mine.some((p) => p.log_start < p.high_watermark)) return notice("empty", "No messages after this position", "Start from the newest or the oldest message instead.");
+    if (chosenOf(partitions()).some((p) => p.state !== "online")) return notice("empty", "The messages are unavailable", "A partition has no reachable leader. See the Cluster page for what to do.");
+    isEmpty = sizeOf(wanted.ranges) === 0;
+    if (!isEmpty) return notice("empty", "No messages after this position", "Start from the newest or the oldest message instead.");
     if (topic.isMirror) return notice("empty", "No messages yet", "They appear once “pilgrimage mirror run” has copied them.");
-    return notice("empty", "No messages yet", "Produce one with the form, or from a terminal:",
+    return notice("empty", "No messages yet", "Publish one with the form, or from a terminal:",
       curlHint(topic.name));
   }
 
@@ -136,33 +140,31 @@ export function browse(root, signal, topic, partitions) {
     foot.replaceChildren(button(label, { onclick: () => guarded(step) }));
   }
 
-  /** Shows how much of `wanted.ranges` a search has covered; `rest` are the ranges that remain. */
-  function showProgress(wanted, rest) {
+  /** Shows how much of `wanted.ranges` a search has covered; `unread` offsets remain. */
+  function showProgress(wanted, unread) {
     if (!wanted.filter) return;
     const total = sizeOf(wanted.ranges);
-    const done = total - sizeOf(rest);
+    const done = total - unread;
     bar.value = total === 0 ? 1 : done / total;
     searched.textContent = `Searched ${count(done)} of ${plural(total, "message")}`;
     progress.hidden = false;
     stop.hidden = false;
   }
 
-  /** Reads up to `limit` records from `start` on. A search continues until it has them, or is stopped. */
-  async function forward(wanted, start) {
+  /** Shows the next `limit` records of a forward merge. A search continues until it has them, or is stopped. */
+  async function forward(wanted, merge) {
     const goal = shown.length + wanted.limit;
-    let [at, rest] = [start, true];
-    showProgress(wanted, /^\d/.test(at) ? rangesFrom(wanted.ranges, at, wanted.partition) : wanted.ranges);
+    merge.cover(wanted.ranges);
+    showProgress(wanted, merge.unread());
     do {
-      const { found, next, ended, damaged } = await pages(topic.name, { ...wanted, maxPages: wanted.filter ? 1 : undefined }, at, goal - shown.length);
-      append(found, damaged);
-      const remaining = ended ? new Map() : rangesFrom(wanted.ranges, next, wanted.partition);
-      // Without the second condition, the search of a busy topic would never end.
-      rest = !ended && sizeOf(remaining) !== 0;
-      at = next;
-      showProgress(wanted, remaining);
-    } while (wanted.filter && rest && shown.length < goal && !stop.disabled);
-    finish(wanted, rest);
-    offerMore(rest ? "Show more" : "Check for new messages", (current) => forward({ ...wanted, signal: current }, at));
+      const damaged = await merge.advance(wanted.signal);
+      wanted.signal.throwIfAborted();
+      append(merge.take(goal - shown.length, stop.disabled), damaged);
+      showProgress(wanted, merge.unread());
+    } while (merge.hasMore() && shown.length < goal && !stop.disabled);
+    finish(wanted, merge.hasMore());
+    if (merge.hasMore()) offerMore("Show more", (current) => forward({ ...wanted, signal: current }, merge));
+    else offerMore("Check for new messages", async (current) => forward({ ...wanted, signal: current, ranges: await loadRanges(current) }, merge));
   }
 
   /** Reads the newest `limit` records of `ranges`. A search continues until it has them, or is stopped. */
@@ -170,7 +172,7 @@ export function browse(root, signal, topic, partitions) {
     const goal = shown.length + wanted.limit;
     let rest = ranges;
     let window = wanted.filter ? SEARCH_WINDOW.first : wanted.limit;
-    showProgress(wanted, rest);
+    showProgress(wanted, sizeOf(rest));
     do {
       const before = shown.length;
       rest = await stepBack(wanted, rest, window, goal - shown.length);
@@ -178,7 +180,7 @@ export function browse(root, signal, topic, partitions) {
       if (shown.length === before && !wanted.filter && !corrupt) {
         for (const [p, range] of rest) range.end = await endBeforeGap(topic.name, p, range, window, wanted);
       }
-      showProgress(wanted, rest);
+      showProgress(wanted, sizeOf(rest));
       // Without a filter, a step falls short if compaction has removed records.
     } while ((wanted.filter || !corrupt) && sizeOf(rest) !== 0 && shown.length < goal && !stop.disabled);
     finish(wanted, sizeOf(rest) !== 0);
@@ -251,6 +253,7 @@ export function browse(root, signal, topic, partitions) {
     reading.abort();
     reading = new AbortController();
     const { signal: current } = reading;
+    isEmpty = false;
     foot.replaceChildren();
     stop.disabled = false;
     state.replaceChildren(notice("loading", "Reading"));
@@ -265,43 +268,36 @@ export function browse(root, signal, topic, partitions) {
     if (!current.aborted) stop.hidden = true;
   }
 
+  function readOffset() {
+    if (!/^\d+$/.test(offset.value.trim())) throw new Error("Enter the offset as a whole number, such as 42.");
+    return offset.value.trim();
+  }
+
   async function read(current) {
-    writeAddress();
     shown = [];
     corrupt = false;
     progress.hidden = true;
     list.replaceChildren();
     card.hidden = true;
     summary.textContent = "";
+    writeAddress();
     const exact = by.value === "" || value.value === "" ? null : { [by.value]: value.value };
     const wanted = {
       signal: current,
-      partition: partition.value() ?? (topic.partitions === 1 ? 0 : null),
       limit: Number(limit.value),
       decode: decoding.control.checked,
       redriven: copies.checked || undefined,
       filter: text.value === "" && exact === null ? null : { ...exact, text: text.value },
     };
-    const all = await api.partitions(topic.name, current);
-    const chosen = all.filter((p) => wanted.partition === null || p.partition === wanted.partition);
-    wanted.ranges = new Map(chosen.map((p) =>
-      [p.partition, { start: p.log_start, end: p.high_watermark, recordBytes: p.unpacked_bytes / Math.max(1, p.log_end - p.log_start) }]));
-    if (from.value === "earliest") return forward(wanted, "earliest");
-    if (from.value === "time") {
-      const at = new Date(moment.value).getTime();
-      if (Number.isNaN(at)) throw new Error("Choose a date and a time to read from.");
-      return forward(wanted, `timestamp:${at}`);
-    }
-    if (from.value === "offset") {
-      if (!/^\d+$/.test(offset.value.trim())) throw new Error("Enter the offset as a whole number, such as 42.");
-      return forward(wanted, offset.value.trim());
-    }
-    if (PARTITIONS_AT_ONCE < chosen.length && !wanted.filter) return merged(wanted, newestFirst(topic.name, wanted.ranges, wanted));
+    const start = { earliest: () => "earliest", time: moment.read, offset: readOffset }[from.value]?.();
+    wanted.ranges = await loadRanges(current);
+    if (start !== undefined) return forward(wanted, oldestFirst(topic.name, start, wanted));
+    if (PARTITIONS_AT_ONCE < wanted.ranges.size && !wanted.filter) return merged(wanted, newestFirst(topic.name, wanted.ranges, wanted));
     return backward(wanted, wanted.ranges);
   }
 
   const form = h("form", { class: "filters" },
-    field("Search", text), field("Start from", from), offsetField, momentField,
+    field("Search", text), field("Start from", from), offsetField, moment.element,
     1 < topic.partitions && field("Partition", partition.control),
     field("Limit", limit), field("Filter", by), valueField,
     h("button", { type: "submit", class: "button plain" }, h("span", {}, "Read")));
@@ -311,11 +307,13 @@ export function browse(root, signal, topic, partitions) {
   });
   form.addEventListener("change", (event) => {
     arrange();
-    if (![offset, moment, value, text].includes(event.target)) guarded(read);
+    if (![offset, moment.control, value, text].includes(event.target)) guarded(read);
   });
   decoding.control.addEventListener("change", () => guarded(read));
   readAddress();
   arrange();
   root.append(form, progress, h("div", { class: "list-head" }, summary, h("div", { class: "row" }, choices, save)), card, state, foot);
   guarded(read);
+  poll(signal, EMPTY_POLL_MS, () => isEmpty && chosenOf(partitions()).some((p) => p.log_start < p.high_watermark) && guarded(read));
+  return () => from.value === "newest" && guarded(read);
 }

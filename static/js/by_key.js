@@ -1,15 +1,13 @@
 // Finds the pending dead letters and the delayed messages of one key, in a queue or a subscription.
 
-import { request } from "./api.js";
 import { formDialog } from "./dialog.js";
 import { button, failure, field, h, sentence, setText, table } from "./dom.js";
 import { count, plural, shortTime } from "./format.js";
-import { elements, members } from "./json.js";
 import { letterOf } from "./letters.js";
 import { positionLink } from "./links.js";
-import { decode, valueCell } from "./record.js";
+import { valueCell } from "./record.js";
 import { may } from "./session.js";
-import { cancelDialog, changeLetters, delayedPage, pathOf } from "./single_messages.js";
+import { cancelDialog, changeLetters, deadLetters, delayedPage, pathOf } from "./single_messages.js";
 
 /**
  * @typedef {import("./single_messages.js").Kind} Kind
@@ -31,10 +29,8 @@ const SHOWN = 100;
  * @returns {Promise<{ letters: Letter[], warning: string | null }>} Newest first. The node warns if it left older letters out.
  */
 async function lettersOf(path, key, signal) {
-  const response = await request("GET", `${path}/dead-letters`, { query: { key, limit: SHOWN }, signal });
-  const records = elements(members(await response.text()).get("records") ?? "[]");
-  const letters = records.map((/** @type {string} */ raw) => letterOf(decode(raw), new Map())).reverse();
-  return { letters, warning: response.headers.get("Pilgrimage-Warning") };
+  const { records, warning } = await deadLetters(path, { key, limit: SHOWN }, signal);
+  return { letters: records.map((record) => letterOf(record, new Map())), warning };
 }
 
 /**

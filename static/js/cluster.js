@@ -3,7 +3,7 @@
 
 import * as api from "./api.js";
 import { bars } from "./bars.js";
-import { failure, h, painted, poll, setText, stateDot, table, tile } from "./dom.js";
+import { failure, h, markStale, painted, poll, setText, stateDot, table, tile } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { bytes, compact, count, percent, plural, span } from "./format.js";
 import { withConsumerLink } from "./health.js";
@@ -12,17 +12,19 @@ import { clusterLevels } from "./level.js";
 import { memorySection } from "./memory.js";
 import { retentionHold } from "./retention_hold.js";
 import { movesCard } from "./moves.js";
-import { metadataRole, nodeHref, stateOf } from "./nodes.js";
+import { hasCurrentCounts, metadataRole, nodeHref, stateOf } from "./nodes.js";
 import { objectStoreSection } from "./object_store.js";
 
 const sum = (list, of) => list.reduce((total, one) => total + of(one), 0);
 const perSecond = (n) => `${bytes(Math.round(n))}/s`;
+const currentOf = (name) => (node) => (hasCurrentCounts(node) ? node[name] : null);
+const countOf = (name, node) => (hasCurrentCounts(node) ? count(node[name]) : "?");
 const loadOf = (name) => (node) => node.report?.load[name] ?? null;
 const used = (node) => (node.report ? node.report.disk_total - node.report.disk_free : null);
 
 const MEASURES = [
-  { label: "Leaders", of: (node) => node.leads, format: (n) => plural(n, "partition") },
-  { label: "Replicas", of: (node) => node.replicas, format: (n, node) => `${count(n)}, ${count(node.in_sync)} in sync` },
+  { label: "Leaders", of: currentOf("leads"), format: (n) => plural(n, "partition") },
+  { label: "Replicas", of: (node) => node.replicas, format: (n, node) => `${count(n)}, ${countOf("in_sync", node)} in sync` },
   { label: "Written", of: loadOf("bytes_in"), format: perSecond },
   { label: "Read", of: loadOf("bytes_out"), format: perSecond },
   { label: "Replicated", of: loadOf("copied_bytes"), format: perSecond },
@@ -39,8 +41,8 @@ export function nodesTable() {
     { label: "Node", align: "main", sort: (node) => node.id, node: (node) => h("a", { class: "strong", href: nodeHref(node.id) }, node.id) },
     { label: "State", paint: painted(() => stateDot(stateOf)) },
     { label: "Role", text: metadataRole },
-    { label: "Leaders", align: "end", sort: (node) => node.leads, text: (node) => count(node.leads) },
-    { label: "In sync", align: "end", text: (node) => `${count(node.in_sync)} of ${count(node.replicas)}` },
+    { label: "Leaders", align: "end", sort: currentOf("leads"), text: (node) => countOf("leads", node) },
+    { label: "In sync", align: "end", text: (node) => `${countOf("in_sync", node)} of ${count(node.replicas)}` },
     { label: "Written", align: "end", sort: loadOf("bytes_in"), text: (node) => (node.report ? perSecond(node.report.load.bytes_in) : "–") },
     { label: "Read", align: "end", sort: loadOf("bytes_out"), text: (node) => (node.report ? perSecond(node.report.load.bytes_out) : "–") },
     { label: "Disk free", align: "end", sort: (node) => node.report?.disk_free, text: (node) => (node.report ? bytes(node.report.disk_free) : "–") },
@@ -112,19 +114,22 @@ export function cluster(root, signal) {
 
   function paint(found) {
     known = found.nodes;
-    const live = known.filter((node) => node.status === "active" || node.status === "draining");
+    const live = known.filter((node) => node.report && (node.status === "active" || node.status === "draining"));
     const reports = known.flatMap((node) => node.report ?? []);
     const led = found.controller === null ? "no controller" : `controller ${found.controller}`;
     setText(subtitle, `${plural(known.length, "node")}, ${led} in term ${count(found.term)}, seen from ${found.node}`);
     health.update(found.findings.map(withConsumerLink));
     tiles.Nodes.set(count(known.length), live.length === known.length ? "all active" : `${count(live.length)} active`);
     const { total, without_leader, under_replicated } = found.partitions;
-    tiles.Partitions.set(count(total), without_leader === 0 ? "all have a leader" : `${count(without_leader)} without a leader`);
+    const isCurrent = known.every(hasCurrentCounts);
+    tiles.Partitions.set(count(total), !isCurrent ? "their leaders are unknown" : without_leader === 0 ? "all have a leader" : `${count(without_leader)} without a leader`);
     const copies = sum(known, (node) => node.replicas);
     const inSync = sum(known, (node) => node.in_sync);
-    tiles["In-sync replicas"].set(copies === 0 ? "–" : percent(inSync, copies), under_replicated === 0 ? `${count(copies)} in total` : `${plural(under_replicated, "partition")} under-replicated`);
-    tiles.Written.set(perSecond(sum(reports, (report) => report.load.bytes_in)), `${compact(sum(reports, (report) => report.load.records_in))} records/s`);
-    tiles.Read.set(perSecond(sum(reports, (report) => report.load.bytes_out)), `${compact(sum(reports, (report) => report.load.records_out))} records/s`);
+    if (isCurrent) tiles["In-sync replicas"].set(copies === 0 ? "–" : percent(inSync, copies), under_replicated === 0 ? `${count(copies)} in total` : `${plural(under_replicated, "partition")} under-replicated`);
+    else tiles["In-sync replicas"].set("?", "some nodes do not respond");
+    const unknown = reports.length === known.length ? "" : " + ?";
+    tiles.Written.set(perSecond(sum(reports, (report) => report.load.bytes_in)) + unknown, `${compact(sum(reports, (report) => report.load.records_in))} records/s`);
+    tiles.Read.set(perSecond(sum(reports, (report) => report.load.bytes_out)) + unknown, `${compact(sum(reports, (report) => report.load.records_out))} records/s`);
     const fullest = known.filter((node) => node.report).sort((a, b) => a.report.disk_free - b.report.disk_free)[0];
     if (fullest) tiles["Lowest free disk"].set(bytes(fullest.report.disk_free), `on ${fullest.id}`);
     load.update(known);
@@ -138,9 +143,11 @@ export function cluster(root, signal) {
     try {
       const [found] = await Promise.all([api.cluster(signal), levels.load(), store.load(), hold.load(), transactions.load(), memory.load()]);
       paint(found);
+      markStale(body, false);
       errors.replaceChildren();
     } catch (error) {
       if (signal.aborted) return;
+      markStale(body, true);
       errors.replaceChildren(failure("The cluster could not be read", error));
       if (error.denied) body.hidden = true;
       if (body.hidden) setText(subtitle, "");

@@ -1,7 +1,8 @@
 // The tab of a compacted topic: looking up a key, what compaction has saved, and running it now.
 
+import { pageActions } from "./actions.js";
 import * as api from "./api.js";
-import { button, failure, field, h, notice, poll, toast } from "./dom.js";
+import { failure, field, h, notice, poll, toast } from "./dom.js";
 import { bytes, count, exactSpan, plural, time } from "./format.js";
 import { partitionChoice } from "./partition.js";
 import { decode, recordFacts } from "./record.js";
@@ -87,7 +88,6 @@ export function compactionTab(root, signal, topic) {
     return;
   }
   const status = h("div", {}, statusFacts(topic.compaction));
-  const progress = h("div", { "aria-live": "polite" });
   async function refresh() {
     // The page reports a node that fails, since it polls the partitions too.
     /** @type {?Topic} */
@@ -95,23 +95,15 @@ export function compactionTab(root, signal, topic) {
     const next = found?.compaction && statusFacts(found.compaction);
     if (next && next.textContent !== status.textContent) status.replaceChildren(next);
   }
-  const run = button("Compact now", { icon: "play" });
-  run.addEventListener("click", async () => {
-    run.disabled = true;
-    progress.replaceChildren(notice("loading", "Compacting"));
-    try {
-      const done = await api.compactTopic(topic.name);
-      toast(`Compacted ${topic.name}: ${plural(done.removed_records, "record")} removed, ${bytes(done.saved_bytes)} saved.`);
-      progress.replaceChildren();
-      await refresh();
-    } catch (error) {
-      progress.replaceChildren(failure("The topic could not be compacted", error));
-    } finally {
-      run.disabled = false;
-    }
+  const { action, outcome } = pageActions(refresh);
+  const run = action("Compact now", "play", async () => {
+    outcome.replaceChildren(notice("loading", "Compacting"));
+    const done = await api.compactTopic(topic.name);
+    outcome.replaceChildren();
+    toast(`Compacted ${topic.name}: ${plural(done.removed_records, "record")} removed, ${bytes(done.saved_bytes)} saved.`);
   });
   root.append(h("div", { class: "compaction" },
     may("read", "topic", topic.name) && lookupCard(signal, topic),
-    h("section", { class: "card" }, h("div", { class: "card-head" }, h("h2", {}, "Compaction"), may("alter", "topic", topic.name) && run), progress, status)));
+    h("section", { class: "card" }, h("div", { class: "card-head" }, h("h2", {}, "Compaction"), may("alter", "topic", topic.name) && run), outcome, status)));
   poll(signal, POLL_MS, refresh);
 }

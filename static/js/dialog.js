@@ -1,6 +1,8 @@
 // Modal dialogs: the browser keeps the focus inside and gives it back at the end.
 
-import { button, field, h, iconButton, notice, toast } from "./dom.js";
+import { runner } from "./actions.js";
+import { pagePath } from "./address.js";
+import { button, h, iconButton, toast } from "./dom.js";
 
 /**
  * Opens a form in a dialog. `submit` does the work; what it throws is shown in the dialog, which
@@ -19,56 +21,37 @@ export function formDialog({ title, intro, content, action, kind = "primary", ca
     errors,
     h("div", { class: "dialog-foot" }, ways[1], confirm));
   const dialog = h("dialog", { class: "dialog", "aria-labelledby": "dialog-title" }, form);
-  form.addEventListener("submit", async (event) => {
+  const run = runner(confirm, errors);
+  form.addEventListener("submit", (event) => {
     event.preventDefault();
-    if (confirm.disabled) return;
-    for (const one of [confirm, ...ways]) one.disabled = true;
-    errors.replaceChildren();
-    try {
-      await submit();
-      close();
-    } catch (error) {
-      errors.replaceChildren(notice("error", error.denied ? "Not allowed" : error.title ?? "The request failed", error.message));
-      // In a long form it would be below the visible part.
-      errors.scrollIntoView({ block: "center" });
-      error.control?.focus();
-      // Browsers let who insists out all the same.
-      if (!dialog.open) toast(error.message);
-    } finally {
-      for (const one of [confirm, ...ways]) one.disabled = false;
-    }
+    run(async () => {
+      for (const one of ways) one.disabled = true;
+      try {
+        await submit();
+        close();
+      } catch (error) {
+        // Browsers let who insists out all the same.
+        if (!dialog.open) toast(error.message);
+        throw error;
+      } finally {
+        for (const one of ways) one.disabled = false;
+      }
+    });
   });
   dialog.addEventListener("cancel", (event) => {
-    if (confirm.disabled) event.preventDefault();
+    if (ways[0].disabled) event.preventDefault();
   });
-  dialog.addEventListener("close", () => dialog.remove());
+  // It belongs to its page, unless it is at work or shows something only once.
+  const page = pagePath();
+  const leave = () => cancel && !ways[0].disabled && pagePath() !== page && close();
+  addEventListener("hashchange", leave);
+  dialog.addEventListener("close", () => {
+    removeEventListener("hashchange", leave);
+    dialog.remove();
+  });
   document.body.append(dialog);
   dialog.showModal();
   return dialog;
-}
-
-/**
- * Deletes a `noun` (topic, group, queue, user, subject) by `remove(query)` once its name has been typed, and goes to the
- * page `list`. A `preview` is shown, and gives the query its condition.
- * @param {{ noun: string, name: string, intro: string, list?: string, remove: (query?: any) => Promise<unknown>,
- *   preview?: ReturnType<typeof import("./preview.js").actionPreview> }} options
- */
-export function deletionDialog({ noun, name, intro, preview, remove, list = `${noun}s` }) {
-  const typed = h("input", { type: "text", name: "confirm", autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
-  formDialog({
-    title: `Delete ${name}?`,
-    intro,
-    content: [preview?.element, field(`Type the ${noun}'s name to confirm`, typed)],
-    action: `Delete ${noun}`,
-    kind: "danger",
-    async submit() {
-      if (typed.value.trim() !== name.trim()) throw new FormError(`Type “${name}” to delete it.`, typed);
-      await (preview ? preview.run(remove) : remove());
-      toast(`${noun[0].toUpperCase()}${noun.slice(1)} ${name} deleted.`);
-      location.hash = `#/${list}`;
-    },
-  });
-  typed.focus();
 }
 
 /** A mistake in a form: a sentence for people, and the control that holds it. */

@@ -2,9 +2,10 @@
 // names only, and is asked about each that is shown.
 
 import { linkSearch, param, setParams } from "./address.js";
-import { button, failure, h, noneVisible, notice, painted, poll, select, setText, stateDot, table } from "./dom.js";
+import { button, failure, h, markStale, noneVisible, notice, painted, poll, select, setText, stateDot, table } from "./dom.js";
 import { count, plural } from "./format.js";
 import { hasHealth, loadHealth, statusOf } from "./health.js";
+import { recall, remember } from "./place.js";
 import { isAdmin } from "./session.js";
 
 const PAGE = 50;
@@ -30,7 +31,7 @@ export function directory(root, signal, { title, noun, href, label = (name) => n
   let names = [];
   let summaries;
   let healthOf = null;
-  let limit = PAGE;
+  let limit = recall("limit") ?? PAGE;
 
   const empty = isAdmin() ? nothing : noneVisible(noun);
   const none = notice("empty", `No ${noun} matches the search`, "The search is case-sensitive.");
@@ -61,17 +62,19 @@ export function directory(root, signal, { title, noun, href, label = (name) => n
     if (body.firstChild !== wanted) body.replaceChildren(wanted);
     more.hidden = found.length <= limit;
   }
-  more.append(button("Show more", { onclick: () => { limit *= 2; load(); } }));
+  more.append(button("Show more", { onclick: () => { limit *= 2; remember("limit", limit); load(); } }));
 
   async function load() {
     try {
       const [listed, health] = await Promise.all([list(), hasHealth(noun) && loadHealth(signal, { kind: noun })]);
       healthOf = health;
+      markStale(body, false);
       ({ names, summaries } = listed);
       errors.replaceChildren(...(listed.missing === undefined ? [] : [notice("warning", "The list may be incomplete", listed.missing)]));
     } catch (error) {
       if (signal.aborted) return;
       errors.replaceChildren(notice("error", `The ${noun}s could not be read`, error.message));
+      markStale(body, true);
       healthOf &&= () => undefined;
       paint();
       setText(summary, names.length === 0 ? "" : "Showing the last known state");
@@ -130,10 +133,12 @@ export function single(root, signal, { title, noun, name, label = name, stateOf,
       const health = (await loadHealth(signal, { kind: noun, name }))(noun, name);
       state.set(statusOf(health, stateOf(await load(health))));
       errors.replaceChildren();
+      markStale(body, false);
       show(true);
     } catch (error) {
       if (signal.aborted) return;
       state.set(statusOf(undefined));
+      markStale(body, true);
       const missing = error.code === "group_not_found";
       if (missing || error.denied) show(false);
       errors.replaceChildren(missing

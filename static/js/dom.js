@@ -3,6 +3,7 @@
 
 import { BASE_URL } from "./base.js";
 import { count } from "./format.js";
+import { recall, remember } from "./place.js";
 import { curl } from "./session.js";
 import { rowOrder } from "./sort.js";
 
@@ -87,6 +88,11 @@ export function iconButton(label, drawing, props = {}) {
 /** Sets text without touching the node when nothing changed, so that selections survive. */
 export function setText(node, text) {
   if (node.textContent !== text) node.textContent = text;
+}
+
+/** Greys out the figures and states within `element`, while they cannot be read again. */
+export function markStale(element, isStale) {
+  element.classList.toggle("stale", isStale);
 }
 
 /** A figure for the top of a page: a label, its value, and a word about it. */
@@ -274,14 +280,19 @@ export function gauge(of, most) {
 /** A table of which 100 rows are shown at a time, with the buttons to turn the page. */
 export function pagedTable(caption, columns, key, sortParam = "sort") {
   const most = 100;
-  const list = table(caption, columns, key, { sortParam, onSort: () => { first = 0; update(known); } });
+  const list = table(caption, columns, key, { sortParam, onSort: () => turnTo(0) });
   const where = h("span", { class: "hint" });
-  let first = 0;
+  let first = recall(caption) ?? 0;
   let known = [];
-  const turn = (by) => () => { first += by; update(known); };
-  const back = button("Previous", { onclick: turn(-most) });
-  const on = button("Next", { onclick: turn(most) });
+  const back = button("Previous", { onclick: () => turnTo(first - most) });
+  const on = button("Next", { onclick: () => turnTo(first + most) });
   const pager = h("div", { class: "row center", hidden: true }, back, where, on);
+
+  function turnTo(row) {
+    first = row;
+    remember(caption, row);
+    update(known);
+  }
 
   function update(rows) {
     known = rows;

@@ -30,19 +30,19 @@ export const hasQueueLimits = ({ concurrency = 0, rate = "none", urgent = [], re
 /** Fields of `settingsForm`. An absent setting is written as its default, so it is sent only if the user changes it. */
 export const FAIRNESS_FIELDS = [
   {
-    name: "fair", label: "Fair among keys", unset: "Default (no)", options: { true: "Yes", false: "No" }, advanced: true,
+    name: "fair", label: "Fair among keys", initial: "Default (no)", options: { true: "Yes", false: "No" }, advanced: true,
     hint: "Keys take turns, so one key's backlog delays no other. A limit implies this.",
     read: (/** @type {string} */ text) => text === "true",
     write: (isOn = false) => String(isOn),
   },
   {
-    name: "key_concurrency", label: LIMITS.key_concurrency, unset: "0", cleared: 0, mode: "numeric", advanced: true,
-    hint: "The most messages of one key in flight; 0 sets no limit.",
+    name: "key_concurrency", label: LIMITS.key_concurrency, default: "0", mode: "numeric", advanced: true,
+    hint: "The most running messages of one key; 0 sets no limit.",
     read: readCount,
     write: (most = 0) => String(most),
   },
   {
-    name: "key_rate", label: LIMITS.key_rate, unset: "none", cleared: "none", advanced: true,
+    name: "key_rate", label: LIMITS.key_rate, default: "none", advanced: true,
     hint: "Deliveries of one key in a period of up to an hour. Such as 100/1m, or “none”.",
     write: (rate = "none") => rate,
   },
@@ -51,18 +51,18 @@ export const FAIRNESS_FIELDS = [
 /** The fields that only a queue has. */
 export const QUEUE_LIMIT_FIELDS = [
   {
-    name: "concurrency", label: LIMITS.concurrency, unset: "0", cleared: 0, mode: "numeric", advanced: true,
-    hint: "The most messages in flight, across all partitions and workers; 0 sets no limit.",
+    name: "concurrency", label: LIMITS.concurrency, default: "0", mode: "numeric", advanced: true,
+    hint: "The most running messages, across all partitions and workers; 0 sets no limit.",
     read: readCount,
     write: (most = 0) => String(most),
   },
   {
-    name: "rate", label: LIMITS.rate, unset: "none", cleared: "none", advanced: true,
+    name: "rate", label: LIMITS.rate, default: "none", advanced: true,
     hint: "Deliveries of the whole queue in a period of up to an hour. Such as 100/1m, or “none”.",
     write: (rate = "none") => rate,
   },
   {
-    name: "urgent", label: "Urgent topics", unset: "none", cleared: [], advanced: true,
+    name: "urgent", label: "Urgent topics", default: "", initial: "none", advanced: true,
     hint: "Those of the queue's topics whose messages have the priority “high”.",
     read: readNames,
     write: (/** @type {string[]} */ topics = []) => topics.join(", "),

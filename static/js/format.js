@@ -5,6 +5,9 @@ const short = new Intl.NumberFormat("en-US", { notation: "compact", maximumSigni
 const SIZES = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 const SPANS = [["d", 86_400_000], ["h", 3_600_000], ["m", 60_000], ["s", 1000], ["ms", 1]];
 
+/** The reader's time zone, in which the console shows and reads times. */
+export const TIME_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
+
 /** Compares names so that `node-2` comes before `node-10`. */
 export const byName = new Intl.Collator("en-US", { numeric: true }).compare;
 
@@ -102,10 +105,14 @@ export function parseSpan(text) {
   return Math.round(Number(found[1]) * size);
 }
 
-/** Bytes of `256 MiB`, `1 GB`, `4096`; throws a sentence for people. */
+/** A typed duration as the API takes it, in its largest whole unit: `13h`. */
+export const spanText = (text) => exactSpan(parseSpan(text)).replace(" ", "");
+
+/** Bytes of `256 MiB`, `1 GB`, `4096 B`; throws a sentence for people. */
 export function parseSize(text) {
+  if (text.trim() === "0") return 0;
   const found = /^\s*(\d+(?:\.\d+)?)\s*([kmgtp]?)(i?)(b?)\s*$/i.exec(text);
-  if (!found) throw new Error(`“${text}” is not a size. Enter a number and B, KiB, MiB or GiB, such as “256 MiB”.`);
+  if (!found?.[2] && !found?.[4]) throw new Error(`“${text}” is not a size. Enter a number and B, KiB, MiB or GiB, such as “256 MiB”.`);
   const power = "kmgtp".indexOf(found[2].toLowerCase()) + (found[2] ? 1 : 0);
   // "MB" is a million; "MiB" and a bare "M" are powers of two.
   const base = found[2] && !found[3] && found[4] ? 1000 : 1024;

@@ -2,7 +2,7 @@
 
 import * as api from "./api.js";
 import { chart } from "./chart.js";
-import { deletionDialog, formDialog } from "./dialog.js";
+import { formDialog } from "./dialog.js";
 import { single } from "./directory.js";
 import { button, gauge, h, iconButton, pagedTable, painted, setText, tile, toast } from "./dom.js";
 import { findingsList } from "./findings.js";
@@ -11,7 +11,7 @@ import { groupId } from "./group_id.js";
 import { doneOf, groupFindings, groupStateOf, lagOf, learn, memberName, placeOf, usesKafka } from "./groups.js";
 import { HOUR, groupRecorder } from "./history.js";
 import { pace } from "./pace.js";
-import { actionPreview } from "./preview.js";
+import { deletionDialog, previewDialog } from "./preview.js";
 import { decode, recordFacts } from "./record.js";
 import { resetDialog } from "./reset.js";
 import { may, mayAny } from "./session.js";
@@ -58,10 +58,10 @@ async function nextRecord(name, at, skip) {
 /** Fills the page of the group `name`. */
 export function group(root, signal, name) {
   const health = findingsList({ well: "Healthy: the group has no problems." });
-  const tiles = Object.fromEntries(["Lag", "Oldest record", "Produced", "Committed", "Members", "Partitions"].map((label) => [label, tile(label)]));
+  const tiles = Object.fromEntries(["Lag", "Oldest record", "Published", "Committed", "Members", "Partitions"].map((label) => [label, tile(label)]));
   const charts = [
     chart({ ...HOUR, title: "Lag", format: amount, floor: 10, series: [{ name: "Records", of: (s) => s.lag }] }),
-    chart({ ...HOUR, title: "Rate", format: rate, floor: 10, series: [{ name: "Committed", of: (s) => s.finished }, { name: "Produced", of: (s) => s.arrived }] }),
+    chart({ ...HOUR, title: "Rate", format: rate, floor: 10, series: [{ name: "Committed", of: (s) => s.finished }, { name: "Published", of: (s) => s.arrived }] }),
   ];
   const steps = pace();
   const draw = groupRecorder(charts, signal, name);
@@ -75,7 +75,7 @@ export function group(root, signal, name) {
   const now = (at) => found.offsets.find((other) => placeOf(other) === placeOf(at)) ?? at;
   const ageOf = (at) => at.lag_ms ?? null;
   const greatest = (lags) => lags.reduce((most, lag) => Math.max(most, lag ?? 0), 0);
-  const offsetsOf = (chosen) => resetDialog({ group: name }, found.offsets, {
+  const offsetsOf = (chosen) => resetDialog("group", name, found.offsets, {
     intro: found.members.length === 0 ? "The group's next consumer starts at the new offsets."
       : usesKafka(found) ? "The group has Kafka members: stop them first, or its offsets cannot be set."
         : "The members continue at the new offsets immediately. Their uncommitted progress is discarded.",
@@ -118,25 +118,23 @@ export function group(root, signal, name) {
 
   function remove() {
     deletionDialog({
-      noun: "group",
-      name: groupId(name),
+      kind: "group",
+      name,
+      label: groupId(name),
       intro: found.members.length === 0
         ? "A new group with this name starts without offsets. The topics are not changed."
         : `The group has ${plural(found.members.length, "member")}: stop ${found.members.length === 1 ? "it" : "them"} first, or it cannot be deleted.`,
-      preview: actionPreview("delete", "group", name),
-      remove: (query) => api.deleteGroup(name, undefined, query),
     });
   }
   function forget(topic) {
-    const preview = actionPreview("delete", "group", name, { topic });
-    formDialog({
+    previewDialog({
       title: `Delete offsets in ${topic}?`,
       intro: `Group ${groupId(name)} will no longer report lag in ${topic}. A member that subscribes to the topic again starts without offsets.`,
-      content: preview.element,
       action: "Delete offsets",
       kind: "danger",
-      async submit() {
-        await preview.run((query) => api.deleteGroup(name, topic, query));
+      step: () => ({ action: "delete", kind: "group", name, settings: { topic } }),
+      async send(query, step) {
+        await api.remove(step, { topic, ...query });
         toast(`Offsets of ${groupId(name)} in ${topic} deleted.`);
         load();
       },
@@ -156,7 +154,7 @@ export function group(root, signal, name) {
     tiles.Lag.set(lagOf(found, amount), unknown ? "some leaders do not respond" : found.lag === 0 ? "caught up" : 0 < ahead ? `catches up in ${span((1000 * found.lag) / ahead)}` : "");
     const oldest = found.offsets.filter((at) => ageOf(at) !== null).sort((a, b) => ageOf(b) - ageOf(a))[0];
     tiles["Oldest record"].set(oldest ? span(ageOf(oldest)) : "–", oldest ? `in ${placeOf(oldest)}` : "");
-    tiles.Produced.set(total === null ? "–" : rate(total.arrived), "records");
+    tiles.Published.set(total === null ? "–" : rate(total.arrived), "records");
     tiles.Committed.set(total === null ? "–" : rate(total.finished), "records");
     tiles.Members.set(count(found.members.length), `generation ${count(found.generation)}`);
     tiles.Partitions.set(count(found.offsets.length), plural(new Set(found.offsets.map((at) => at.topic)).size, "topic"));

@@ -53,7 +53,7 @@ export function statusOf(health, activity = { state: "ready", text: "Healthy" })
  */
 export function healthFindings(health) {
   if (health === undefined || (health.state === "unknown" && health.problems.length === 0)) {
-    return [{ severity: "notice", text: "its health is unknown: its node has not observed it for long enough, or does not respond" }];
+    return [{ severity: "notice", text: "its health is not known yet. That takes a few seconds after a start, and longer while its node is down" }];
   }
   return health.problems.map(({ state, duration_ms: ms, detail, hint, partition }) => (
     { severity: SEVERITIES[state] ?? "warning", text: `${detail} (for at least ${span(ms)})`, hint, state, partition }));

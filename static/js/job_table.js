@@ -6,18 +6,15 @@ import { parseId } from "./job_api.js";
 import { mayRetry } from "./job_retry.js";
 import { jobHref, keyLink, mayOpenJobs, positionLink } from "./links.js";
 import { binaryKey, decode, preview } from "./record.js";
-import { messageState } from "./trace.js";
+import { messageState } from "./states.js";
 
 /**
  * @typedef {import("./job_api.js").Job} Job
  * @typedef {Job & NonNullable<ReturnType<typeof parseId>>} Row
  */
 
-/** @type {Record<string, { state: string, text: string }>} Where a job's state has another name than a message's. */
-const STATES = { not_reached: { state: "unknown", text: "Waiting" }, in_flight: { state: "ready", text: "Running" } };
-
 /** @type {(job: Job) => { state: string, text: string }} */
-export const jobState = ({ state }) => STATES[state] ?? messageState(state);
+export const jobState = ({ state }) => messageState(state);
 
 /** @type {(job: Job, topic: string) => HTMLElement | undefined} */
 export function jobKey({ key, key_base64: binary }, topic) {

@@ -8,6 +8,7 @@ import { retryDialog } from "./job_retry.js";
 import { basicTable, filteredTable } from "./job_table.js";
 import { jobHref, mayOpenJobs } from "./links.js";
 import { tokenPager } from "./pager.js";
+import { recall, remember } from "./place.js";
 import { may } from "./session.js";
 
 /**
@@ -85,6 +86,7 @@ function openForm(queue) {
  */
 export function jobsCard(queue, signal) {
   const { element: pager, tokens, show: showPager } = tokenPager(read);
+  tokens.push(...recall("jobs") ?? []);
   let [dueAt, reads, seesErrors] = [0, 0, true];
   let [isFiltered, mayFilter] = [false, false];
 
@@ -134,6 +136,7 @@ export function jobsCard(queue, signal) {
     filters.element.hidden = !isFiltered;
     card.hidden = jobs.length === 0;
     showPager(token);
+    remember("jobs", tokens);
     setText(note, jobs.length === 0 ? whyEmpty(token) : seesErrors ? "" : "Last errors need the read permission on the dead-letter topic.");
     errors.replaceChildren();
   }
@@ -143,7 +146,7 @@ export function jobsCard(queue, signal) {
     const [own, began] = [++reads, performance.now()];
     dueAt = Infinity;
     // A page token belongs to one kind of list.
-    if (tokens.length === 0) isFiltered = mayFilter;
+    if (tokens.length === 0 || own === 1) isFiltered = mayFilter;
     try {
       const { jobs, token } = await listJobs(queue, { ...(isFiltered && filters.query), limit: PAGE, page_token: tokens.at(-1) }, signal);
       if (own !== reads) return;

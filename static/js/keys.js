@@ -4,8 +4,8 @@ import * as api from "./api.js";
 import { BASE_URL } from "./base.js";
 import { FormError, formDialog } from "./dialog.js";
 import { button, command, copyText, field, h, iconButton, select, toast } from "./dom.js";
-import { parseSpan, time } from "./format.js";
-import { actionPreview } from "./preview.js";
+import { spanText, time } from "./format.js";
+import { previewDialog } from "./preview.js";
 import { minute, securityPage, textInput } from "./security.js";
 
 /**
@@ -40,7 +40,7 @@ function keyDialog({ id, key: secret, name, user, access_key: isAccessKey }) {
 function readDuration(input) {
   if (input.value.trim() === "") return undefined;
   try {
-    return `${parseSpan(input.value)}ms`;
+    return spanText(input.value);
   } catch (error) {
     throw new FormError(/** @type {Error} */ (error).message, input);
   }
@@ -108,15 +108,15 @@ function rotateDialog({ id, name }, done) {
  * @param {() => void} done
  */
 function revokeDialog({ id, name, user }, done) {
-  const preview = actionPreview("delete", "api_key", id);
-  formDialog({
+  previewDialog({
     title: `Revoke ${name}?`,
     intro: `Key ${id} of user ${user} stops working, also for open streams. It cannot be undone.`,
-    content: [preview.element, h("p", { class: "hint" }, "Unless the key has leaked, you can rotate it instead, which stops nothing.")],
+    content: h("p", { class: "hint" }, "Unless the key has leaked, you can rotate it instead, which stops nothing."),
     action: "Revoke key",
     kind: "danger",
-    async submit() {
-      await preview.run((query) => api.deleteApiKey(id, query));
+    step: () => ({ action: "delete", kind: "api_key", name: id }),
+    async send(query) {
+      await api.deleteApiKey(id, query);
       toast(`API key ${name} revoked.`);
       done();
     },

@@ -6,17 +6,18 @@ import { button, field, gauge, h, painted, setText, table, toast } from "./dom.j
 import { count, plural } from "./format.js";
 import { redriveGroup } from "./groups.js";
 import { positionLink } from "./links.js";
-import { pages } from "./read.js";
-import { removals, withoutRemoved } from "./single_messages.js";
+import { deadLetters, pathOf } from "./single_messages.js";
 import { keyCell, lineWithLinks, recordHead, tracedKey, valueCell } from "./record.js";
 import { may } from "./session.js";
 
-/** The newest letters of each partition that are looked at. */
+/** The newest letters that are looked at. */
 const MOST = 100;
 /** So many are listed until all are asked for. */
 const FIRST = 15;
 /** For so long the list of groups is as good as new. */
 const GROUPS_MS = 2000;
+/** To redrive or discard single letters moves no offset, so the list is read again after this long. */
+const LIST_MS = 10_000;
 /** So many reasons are told apart. */
 const REASONS = 5;
 const NONE = { letters: [], waiting: [], more: false };
@@ -56,7 +57,7 @@ function knownGroups() {
  * Gives the newest, those of them that are `waiting`, and whether there are `more` of these.
  */
 export function letterBox() {
-  let seen = null;
+  let [seen, readAt] = [null, -Infinity];
   let box = UNKNOWN;
   async function look({ queue, dead_letter: topic, counts }, signal) {
     if (counts.dead === 0) {
@@ -76,20 +77,14 @@ export function letterBox() {
       return deniedBox(topic === `${queue}.dead-letters` ? unread : Math.min(unread, counts.dead));
     }
     const now = JSON.stringify([topic, partitions.map((p) => [p.log_start, p.high_watermark]), ...back]);
-    const version = `${now} ${removals()}`;
-    if (version === seen) return box;
-    const read = await Promise.all(partitions.map(async ({ partition, log_start: start, high_watermark: end }) => {
-      const from = Math.max(start, end - MOST);
-      const more = Math.max(start, back.get(partition) ?? 0) < from;
-      if (start === end) return { found: [], more };
-      const { found } = await pages(topic, { partition, filter: { header: `dead-letter-queue:${queue}` }, signal }, String(from), end - from, end);
-      return { found, more };
-    }));
-    const records = read.flatMap(({ found }) => found);
-    const letters = (isKnown ? await withoutRemoved(queue, records, signal) : records).map((record) => letterOf(record, back));
-    letters.sort((a, b) => b.record.timestamp - a.record.timestamp || Number(b.record.offset) - Number(a.record.offset));
-    box = { letters, waiting: letters.filter((letter) => !letter.back), more: read.some(({ more }) => more) };
-    seen = version;
+    const version = `${now} ${api.changeCount()}`;
+    if (version === seen && performance.now() - readAt < LIST_MS) return box;
+    const { records, isFull } = await deadLetters(pathOf("queues", queue), { limit: MOST }, signal);
+    const letters = records.map((record) => letterOf(record, back));
+    const oldest = new Map(records.map((record) => [record.partition, Number(record.offset)]));
+    const more = isFull && partitions.some((p) => Math.max(p.log_start, back.get(p.partition) ?? 0) < (oldest.get(p.partition) ?? p.high_watermark));
+    box = { letters, waiting: letters.filter((letter) => !letter.back), more };
+    [seen, readAt] = [version, performance.now()];
     return box;
   }
   return async (queue, signal) => {
@@ -113,10 +108,11 @@ export const waitingCount = ({ waiting, unread }) => unread ?? waiting.length;
 /** How many letters wait, in words. */
 export const waitingIn = (box) => (box.unknown ? "?" : `${count(waitingCount(box))}${box.more ? "+" : ""}`);
 
-/** The reasons of letters, the most frequent first: `[reason, letters]`. */
+/** The reasons of letters, the most frequent first: `[reason, letters]`. Those that differ only in numbers are one, with # for these. */
 export function reasonsOf(letters) {
-  const reasons = Map.groupBy(letters, (letter) => letter.reason);
-  return [...reasons].sort(([, a], [, b]) => b.length - a.length);
+  const alike = Map.groupBy(letters, ({ reason }) => reason.replace(/\d+/g, "#"));
+  const reasons = [...alike].map(([pattern, same]) => [same.every(({ reason }) => reason === same[0].reason) ? same[0].reason : pattern, same]);
+  return reasons.sort(([, a], [, b]) => b.length - a.length);
 }
 
 /** What a count of reasons covers, if that is not every pending letter. */
@@ -157,24 +153,28 @@ export function letterList() {
   const list = h("ol", { class: "records", "aria-label": "Dead letters, newest first" });
   const rest = button("Show all", { onclick: () => show(MOST * 100) });
   const more = h("div", { class: "row center" }, rest);
-  let shown = null;
+  let [shown, listed] = [[], ""];
   function show(most) {
     list.replaceChildren(...shown.slice(0, most).map(letterLine));
     more.hidden = shown.length <= most;
   }
   return {
-    element: h("div", {}, h("div", { class: "card flush letters" }, recordHead(["Written", "From", "Deliveries", "Reason", "Key", "Message"]), list), more),
+    element: h("div", {}, h("div", { class: "card flush letters" }, recordHead(["Written", "Message", "Deliveries", "Reason", "Key", "Value"]), list), more),
     update({ letters }) {
       // Lines that were opened stay open until there are others.
-      if (letters === shown) return;
-      shown = letters;
+      const now = letters.map(({ record, back }) => `${record.partition}:${record.offset}:${back}`).join();
+      if (now === listed) return;
+      [shown, listed] = [letters, now];
       show(FIRST);
     },
   };
 }
 
 /** Shows what would go where, asks, and sends dead letters back. */
-export function redriveDialog(queue, { waiting, more }, done) {
+export function redriveDialog(kind, name, { waiting, more }, done) {
+  const told = h("span", { class: "progress-text", role: "status" });
+  const stop = button("Stop", { onclick: () => { stop.disabled = true; } });
+  const progress = h("div", { class: "row between redrive-progress", hidden: true }, told, stop);
   const most = h("input", { type: "text", name: "max", inputmode: "numeric", autocomplete: "off", value: String(more ? 1000 : waiting.length) });
   const where = table("Messages to redrive", [
     { label: "To topic", align: "main", text: ([topic]) => topic },
@@ -184,18 +184,34 @@ export function redriveDialog(queue, { waiting, more }, done) {
   const topics = Map.groupBy(waiting, (letter) => letter.topic);
   where.update([...topics].flatMap(([topic, letters]) => reasonsOf(letters).map(([reason, same]) => [topic, reason, same])));
   formDialog({
-    title: `Redrive the dead letters of ${queue}?`,
+    title: `Redrive the dead letters of ${name}?`,
     intro: "The messages are appended to their original topics again. Other queues, subscriptions and groups skip them.",
     content: [
-      h("div", { class: "card flush preview", tabindex: "0", role: "region", "aria-label": "Messages to redrive" }, where.element),
+      h("div", { class: "card flush preview-table", tabindex: "0", role: "region", "aria-label": "Messages to redrive" }, where.element),
       more && h("p", { class: "hint" }, `This counts only the newest ${count(waiting.length)} dead letters. Older ones are redriven first, and may have other reasons.`),
       field("Maximum messages", most, "Partition by partition, oldest first."),
+      progress,
     ],
     action: "Redrive",
     async submit() {
       if (!/^[1-9]\d{0,8}$/.test(most.value.trim())) throw new FormError("Enter the number of messages to redrive, such as 10.", most);
-      toast(`${plural(await api.redrive(queue, Number(most.value)), "dead letter")} redriven.`);
-      done();
+      const max = Number(most.value);
+      let total = 0;
+      [progress.hidden, stop.disabled, told.textContent] = [false, false, "Redriving…"];
+      try {
+        for await (total of api.redrive(pathOf(kind, name), max)) {
+          told.textContent = `${count(total)} of up to ${count(max)} redriven`;
+          if (stop.disabled) break;
+        }
+      } catch (error) {
+        // A second attempt takes only the rest.
+        most.value = String(max - total);
+        throw error;
+      } finally {
+        progress.hidden = true;
+        done();
+      }
+      toast(`${plural(total, "dead letter")} redriven.`);
     },
   });
 }

@@ -7,6 +7,7 @@ import * as api from "./api.js";
 import { autoscaler } from "./autoscaler.js";
 import { cluster } from "./cluster.js";
 import { h, iconButton, icon, notice, poll, sentence, setText, toast } from "./dom.js";
+import { TIME_ZONE } from "./format.js";
 import { group } from "./group.js";
 import { groupId } from "./group_id.js";
 import { groups } from "./groups.js";
@@ -16,6 +17,7 @@ import { loginPage, newIdentity } from "./login.js";
 import * as monitor from "./monitor.js";
 import { node } from "./node.js";
 import { overview } from "./overview.js";
+import { keepScrollPosition } from "./place.js";
 import { queue } from "./queue.js";
 import { queues } from "./queues.js";
 import { schedule } from "./schedule.js";
@@ -25,6 +27,7 @@ import { hasNoRights, isAdmin, isAnonymous, setUser, user, usesOidc } from "./se
 import { finishSignOn, isReturning } from "./sign_on.js";
 import { source } from "./source.js";
 import { sources } from "./sources.js";
+import { showStatus } from "./status.js";
 import { subject } from "./subject.js";
 import { subscription } from "./subscription.js";
 import { subscriptions } from "./subscriptions.js";
@@ -105,10 +108,8 @@ function show() {
   }
   main.replaceChildren();
   fill(main, leave.signal);
-  if (visited) {
-    scrollTo(0, 0);
-    main.querySelector("h1")?.focus({ preventScroll: true });
-  }
+  keepScrollPosition(leave.signal);
+  if (visited) main.querySelector("h1")?.focus({ preventScroll: true });
   visited = true;
 }
 
@@ -147,7 +148,7 @@ function showConsole(identity) {
   session = new AbortController();
   const { signal } = session;
   monitor.start(signal);
-  monitor.watch(signal, showHealth);
+  monitor.watch(signal, showStatus);
   show();
   if (isAnonymous()) return;
   const summary = (who) => JSON.stringify([who?.name, who?.roles, who?.rules, who?.expires_at]);
@@ -198,21 +199,6 @@ function themeButton() {
   document.getElementById("theme").replaceWith(control);
 }
 
-function showHealth({ node, ready, error }) {
-  const status = document.getElementById("status");
-  const banner = document.getElementById("banner");
-  // The node is up when it refuses a user who is over a limit.
-  const limited = error?.status === 429;
-  const state = limited ? "degraded" : error ? "down" : ready === null ? "unknown" : ready ? "ready" : "degraded";
-  status.dataset.state = state;
-  setText(document.getElementById("status-text"), limited ? "Rate limited" : { down: "Offline", unknown: "Connecting", ready: "Ready", degraded: "Degraded" }[state]);
-  const text = error ? `${sentence(error.message)} Retrying every second.`
-    : ready !== false ? "" : node ? `The node is degraded: ${node.state}` : "The node is not ready.";
-  setText(banner, text);
-  banner.dataset.state = state;
-  banner.hidden = text === "";
-}
-
 /** Shows the console or the login page, after finishing a single sign-on if the browser comes from the provider. */
 async function start() {
   let failure;
@@ -235,6 +221,7 @@ async function start() {
 
 themeButton();
 skipLink();
+setText(document.getElementById("zone"), `Times are in your time zone, ${TIME_ZONE}.`);
 addEventListener("hashchange", show);
 api.onWarning((text) => toast(sentence(text), 20_000));
 

@@ -1,19 +1,23 @@
 // Watches the node's counters once a second for as long as the page is open, so that the charts
 // have a past whichever page is shown.
 
-import { isReady, node } from "./api.js";
+import { cluster, isReady, node } from "./api.js";
 import { poll } from "./dom.js";
 
 /** How far back the charts reach, in milliseconds. */
 export const WINDOW_MS = 120_000;
 
 const COUNTERS = ["records_in", "records_out", "bytes_in", "bytes_out", "fsyncs", "fsync_seconds", "requests", "cpu_seconds"];
+const TIMEOUT_MS = 5000;
+/** The node asks every other one for its report, so this is slower. */
+const FINDINGS_POLL_MS = 4000;
 const listeners = new Set();
 /**
  * `now` is the moment of the last attempt, on the clock of the samples' `at`. `denial` is set for a
  * user who may not describe the cluster: there is no `node` then, only whether it is `ready`.
+ * `heardAt` is the time of the last response. `cluster` is undefined until it is read, and null while that fails.
  */
-const initial = () => ({ node: null, ready: null, denial: null, error: null, samples: [], now: 0 });
+const initial = () => ({ node: null, ready: null, denial: null, error: null, samples: [], now: 0, heardAt: null, cluster: undefined });
 let state = initial();
 let previous = null;
 
@@ -62,8 +66,8 @@ async function measure(signal) {
 
 async function step(signal) {
   try {
-    await measure(AbortSignal.any([signal, AbortSignal.timeout(5000)]));
-    state.error = null;
+    await measure(AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]));
+    Object.assign(state, { error: null, heardAt: Date.now() });
   } catch (error) {
     if (signal.aborted) return;
     state.error = error;
@@ -74,9 +78,23 @@ async function step(signal) {
   for (const listener of listeners) listener(state);
 }
 
+async function readCluster(signal) {
+  const found = await cluster(AbortSignal.any([signal, AbortSignal.timeout(2 * TIMEOUT_MS)])).catch(() => null);
+  if (signal.aborted) return;
+  state.cluster = found;
+  for (const listener of listeners) listener(state);
+}
+
 /** Starts watching, with no history, until the signal is aborted. */
 export function start(signal) {
   state = initial();
   previous = null;
-  poll(signal, 1000, () => step(signal));
+  let readsCluster = false;
+  poll(signal, 1000, async () => {
+    await step(signal);
+    // Only a user who may describe the node may describe the cluster.
+    if (readsCluster || state.node === null) return;
+    readsCluster = true;
+    poll(signal, FINDINGS_POLL_MS, () => readCluster(signal));
+  });
 }

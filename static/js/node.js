@@ -3,13 +3,13 @@
 import * as api from "./api.js";
 import { chart } from "./chart.js";
 import { damageCard } from "./damage.js";
-import { button, failure, h, notice, poll, stateDot, table, tile } from "./dom.js";
+import { button, failure, h, markStale, notice, poll, stateDot, table, tile } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { byName, bytes, compact, count, plural, span, time } from "./format.js";
 import { HOUR, loadRecorder } from "./history.js";
 import { meter } from "./meter.js";
 import { movesCard } from "./moves.js";
-import { drainDialog, metadataRole, removeDialog, replaceDialog, stateOf, undrain } from "./nodes.js";
+import { drainDialog, hasCurrentCounts, metadataRole, removeDialog, replaceDialog, stateOf, undrain } from "./nodes.js";
 import { ROLES } from "./placement.js";
 import { isAdmin } from "./session.js";
 import { topicHref } from "./topics.js";
@@ -147,8 +147,9 @@ export function node(root, signal, name) {
       buttons.replaceChildren(...actions(found, cluster.nodes, load));
     }
     health.update(cluster.findings);
-    tiles.Leaders.set(count(found.leads), found.under_replicated === 0 ? plural(found.leads, "partition").replace(/^\S+ /, "") : `${count(found.under_replicated)} under-replicated`);
-    tiles.Replicas.set(count(found.replicas), `${count(found.in_sync)} in sync`);
+    const isCurrent = hasCurrentCounts(found);
+    tiles.Leaders.set(isCurrent ? count(found.leads) : "?", found.under_replicated === 0 ? plural(found.leads, "partition").replace(/^\S+ /, "") : `${count(found.under_replicated)} under-replicated`);
+    tiles.Replicas.set(count(found.replicas), `${isCurrent ? count(found.in_sync) : "?"} in sync`);
     const report = found.report;
     if (report) {
       const { load: rates } = report;
@@ -180,6 +181,7 @@ export function node(root, signal, name) {
       const found = cluster.nodes.find((one) => one.id === name);
       if (found) {
         errors.replaceChildren();
+        markStale(body, false);
         paint(found, cluster);
         return;
       }
@@ -190,6 +192,7 @@ export function node(root, signal, name) {
       badge.hidden = true;
     } catch (error) {
       if (signal.aborted) return;
+      markStale(body, true);
       errors.replaceChildren(failure("The node could not be read", error));
       if (error.denied) body.hidden = true;
     }

@@ -4,7 +4,7 @@ import * as api from "./api.js";
 import { formDialog } from "./dialog.js";
 import { field, select, toast } from "./dom.js";
 import { plural, span } from "./format.js";
-import { actionPreview } from "./preview.js";
+import { previewDialog } from "./preview.js";
 
 /** Where the page of a node is. */
 export function nodeHref(node) {
@@ -28,6 +28,9 @@ export function stateOf(node) {
   return { state: "ready", text: "Active" };
 }
 
+/** Whether its counts of leaders and in-sync replicas are current. Until a controller fences a silent node, the metadata keeps its old ones. */
+export const hasCurrentCounts = (node) => Boolean(node.report) || node.status === "fenced";
+
 /** What a node does for the metadata. */
 export function metadataRole(node) {
   return node.controller ? "Controller" : node.voter ? "Voter" : "Learner";
@@ -35,14 +38,13 @@ export function metadataRole(node) {
 
 /** Asks, then makes a node give everything away. */
 export function drainDialog(node, done) {
-  const preview = actionPreview("drain", "node", node.id);
-  formDialog({
+  previewDialog({
     title: `Drain ${node.id}?`,
-    intro: `The node gives up its leaderships now, and its ${plural(node.replicas, "replica")} will move to other nodes where there are any, a few at a time. You can cancel the drain.`,
-    content: preview.element,
+    intro: "The node gives up its leaderships now, and its replicas a few at a time. You can cancel the drain.",
     action: "Drain node",
-    async submit() {
-      await preview.run((query) => api.drain(node.id, true, query));
+    step: () => ({ action: "drain", kind: "node", name: node.id }),
+    async send(query) {
+      await api.drain(node.id, true, query);
       toast(`Node ${node.id} is draining.`);
       done();
     },
@@ -65,17 +67,16 @@ export function replaceDialog(node, nodes, done) {
   const heirs = nodes.filter((other) => other.number !== node.number && other.status === "active" && !other.draining);
   const heir = select([["", "Any nodes with free space"], ...heirs.map((other) => [other.id, `Node ${other.id}`])], "", { name: "by" });
   const away = node.status === "fenced";
-  const preview = actionPreview("replace", "node", node.id);
-  formDialog({
+  previewDialog({
     title: `Replace ${node.id}?`,
     intro: away
-      ? `Its replicas are rebuilt from the other replicas, and the node is removed. Do this only if it will not come back: records that no other node has are lost.`
+      ? `Start the node again if you can. Otherwise, its replicas are rebuilt from the other replicas, and it is removed.`
       : `Its replicas move to other nodes. The node is removed once you stop it.`,
-    content: [preview.element, field("Move its replicas to", heir, "To swap one node for another, start the new one with --join first, then choose it here.")],
+    content: field("Move its replicas to", heir, "To swap one node for another, start the new one with --join first, then choose it here."),
     action: "Replace node",
-    kind: "danger",
-    async submit() {
-      await preview.run((query) => api.replaceNode(node.id, heir.value === "" ? null : heir.value, query));
+    step: () => ({ action: "replace", kind: "node", name: node.id }),
+    async send(query) {
+      await api.replaceNode(node.id, heir.value === "" ? null : heir.value, query);
       toast(`Node ${node.id} is being replaced.`);
       done();
     },

@@ -1,7 +1,7 @@
 // The object store: its state on the cluster page, and the button that offloads a topic.
 
 import { json } from "./api.js";
-import { button, failure, h, toast } from "./dom.js";
+import { h, toast } from "./dom.js";
 import { bytes, exactSpan, span } from "./format.js";
 import { facts } from "./settings.js";
 
@@ -50,25 +50,15 @@ export function objectStoreSection(signal) {
 }
 
 /**
- * A button that uploads a topic now, and the place where it shows a failure.
+ * A button that uploads a topic now.
+ * @param {ReturnType<typeof import("./actions.js").pageActions>["action"]} action
  * @param {string} topic
- * @param {() => Promise<void>} reload
  */
-export function offloadButton(topic, reload) {
-  const errors = h("div", { "aria-live": "polite" });
-  const control = button("Offload", { icon: "upload", title: "Upload this topic to the object store now" });
-  control.addEventListener("click", async () => {
-    control.disabled = true;
-    errors.replaceChildren();
-    try {
-      const { body } = await json("POST", `/v1/topics/${encodeURIComponent(topic)}/offload`);
-      toast(`Offloaded ${topic}: ${bytes(body.remote_bytes)} in the object store.`);
-      await reload();
-    } catch (error) {
-      errors.replaceChildren(failure("The topic could not be offloaded", error));
-    } finally {
-      control.disabled = false;
-    }
+export function offloadButton(action, topic) {
+  const control = action("Offload", "upload", async () => {
+    const { body } = await json("POST", `/v1/topics/${encodeURIComponent(topic)}/offload`);
+    toast(`Offloaded ${topic}: ${bytes(body.remote_bytes)} in the object store.`);
   });
-  return { control, errors };
+  control.title = "Upload this topic to the object store now";
+  return control;
 }

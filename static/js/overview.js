@@ -4,7 +4,7 @@ import * as api from "./api.js";
 import { backlogCards } from "./backlog.js";
 import { chart } from "./chart.js";
 import { nodesTable } from "./cluster.js";
-import { curlHint, failure, h, notice, poll, setText, tile } from "./dom.js";
+import { curlHint, failure, h, markStale, notice, poll, setText, tile } from "./dom.js";
 import { endpointsSection, isOfEndpoint } from "./endpoints.js";
 import { findingsList } from "./findings.js";
 import { amount, bytes, compact, count, percent, plural, span, time } from "./format.js";
@@ -14,6 +14,7 @@ import { kafkaSection } from "./kafka.js";
 import { meter } from "./meter.js";
 import { watch } from "./monitor.js";
 import { isAdmin, user } from "./session.js";
+import { clusterStatus } from "./status.js";
 import { isInternal } from "./topics.js";
 
 const CLUSTER_POLL_MS = 2000;
@@ -33,11 +34,11 @@ function limitedOverview() {
 }
 
 /** A state for the colour, a word, and a note. */
-function healthOf(findings) {
+function healthOf(cluster, findings) {
+  const { state, text, detail } = clusterStatus(cluster);
   const having = (severity) => findings.filter((finding) => finding.severity === severity).length;
-  if (having("critical") !== 0) return ["down", "Critical", plural(having("critical"), "critical problem")];
-  if (having("warning") !== 0) return ["degraded", "Degraded", plural(having("warning"), "warning")];
-  return ["ready", "Healthy", "nodes and partitions"];
+  if (having("critical") !== 0) return [state, text, plural(having("critical"), "critical problem")];
+  return [state, text, having("warning") === 0 ? detail ?? "nodes and partitions" : plural(having("warning"), "warning")];
 }
 
 function clusterCharts() {
@@ -130,24 +131,27 @@ export function overview(root, signal) {
     } catch (error) {
       if (signal.aborted) return;
       setHealth("unknown", "Unknown");
+      markStale(body, true);
       // The banner reports an unreachable node.
       if (error.status !== 0) errors.replaceChildren(failure("The cluster could not be loaded", error));
       return;
     }
     errors.replaceChildren();
+    markStale(body, false);
     const controller = cluster.controller === null ? "no controller" : `controller ${cluster.controller}`;
     setText(subtitle, `Cluster of ${plural(cluster.nodes.length, "node")}, ${controller}`);
     const own = cluster.findings.filter((finding) => !isOfEndpoint(finding));
     endpoints.update(cluster.findings.filter(isOfEndpoint));
     findings.update(own.map(withConsumerLink));
-    setHealth(...healthOf(own));
+    setHealth(...healthOf(cluster, own));
     const silent = cluster.nodes.filter((node) => !node.report).map((node) => node.id);
     tiles.Nodes.set(count(cluster.nodes.length), silent.length === 0 ? "all online" : `${count(silent.length)} not responding`);
     partial.hidden = silent.length === 0;
     setText(partial, `The rates and charts lack the load of nodes that do not respond: ${silent.join(", ")}.`);
     const load = totalLoad(cluster.nodes.flatMap((node) => node.report?.load ?? []));
-    tiles.Written.set(byteRate(load.bytes_in), `${compact(load.records_in)} records/s`);
-    tiles.Read.set(byteRate(load.bytes_out), `${compact(load.records_out)} records/s`);
+    const unknown = silent.length === 0 ? "" : " + ?";
+    tiles.Written.set(byteRate(load.bytes_in) + unknown, `${compact(load.records_in)} records/s`);
+    tiles.Read.set(byteRate(load.bytes_out) + unknown, `${compact(load.records_out)} records/s`);
     nodes.update(cluster.nodes);
     kafka.show(cluster.nodes.find((node) => node.id === localId)?.kafka_address);
     await record(load);
@@ -173,6 +177,7 @@ export function overview(root, signal) {
       if (body.isConnected) body.replaceWith(limitedOverview());
       return;
     }
+    if (error) setHealth("unknown", "Unknown");
     if (!node) {
       // The node is up when it refuses a user who is over a limit; the banner says so.
       if (error && error.status !== 429) setText(subtitle, "The node does not respond");

@@ -5,6 +5,7 @@ import { FormError, formDialog } from "./dialog.js";
 import { field, h, icon, notice, select, toast } from "./dom.js";
 import { byName, count } from "./format.js";
 import { stateOf } from "./nodes.js";
+import { previewDialog } from "./preview.js";
 
 /** The name of each role of a replica. */
 export const ROLES = { leader: "leader", in_sync: "in sync", behind: "out of sync", coming: "being added", going: "being removed" };
@@ -78,7 +79,7 @@ export function leaderDialog(topic, partition, nodes, done) {
   const choice = select(able.map((id) => [id, id]), able[0], { name: "leader" });
   formDialog({
     title: `Leader of ${name}`,
-    intro: `Node ${partition.leader} is the leader. Another in-sync replica can take over without data loss. Producers pause briefly.`,
+    intro: `Node ${partition.leader} is the leader. Another in-sync replica can take over without data loss. Producers pause briefly. The choice may not last, because the controller keeps the leaders balanced.`,
     content: able.length === 0 ? notice("plain", "No other replica is in sync.") : field("New leader", choice),
     action: "Elect leader",
     async submit() {
@@ -94,25 +95,38 @@ function uncleanDialog(topic, partition, nodes, done) {
   const name = `${topic}/${partition.partition}`;
   const live = nodes.filter((node) => node.status === "active" || node.status === "draining").map((node) => node.id);
   const able = partition.copies.map((copy) => copy.node).filter((id) => live.includes(id));
+  if (able.length === 0) {
+    recoverDialog(topic, done);
+    return;
+  }
   const choice = select(able.map((id) => [id, id]), able[0], { name: "leader" });
   const typed = h("input", { type: "text", name: "confirm", autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
-  const confirmation = field("Type the topic's name to confirm", typed);
   formDialog({
     title: `Unclean election for ${name}?`,
     intro: "No replica that is known to have every record is online. If an out-of-sync replica becomes the leader, the records that it lacks are lost permanently. Start the offline nodes instead if you can.",
-    content: able.length === 0 ? [notice("plain", "None of its replicas is on an active node. If their disks are lost, the partition restarts empty, as do all other such partitions of the topic."), confirmation]
-      : [field("New leader", choice), confirmation],
+    content: [field("New leader", choice), field(`Type “${topic}” to confirm`, typed)],
     action: "Accept data loss",
     kind: "danger",
     async submit() {
       if (typed.value.trim() !== topic) throw new FormError(`Type “${topic}” to accept the data loss.`, typed);
-      if (able.length === 0) {
-        const { partitions } = await api.recover(topic);
-        toast(`Recovered partitions of ${topic}: ${partitions.map((one) => one.partition).join(", ") || "none"}.`);
-      } else {
-        await api.elect(topic, partition.partition, choice.value, true);
-        toast(`Node ${choice.value} leads ${name}.`);
-      }
+      await api.elect(topic, partition.partition, choice.value, true);
+      toast(`Node ${choice.value} leads ${name}.`);
+      done();
+    },
+  });
+}
+
+function recoverDialog(topic, done) {
+  previewDialog({
+    title: `Recover ${topic}?`,
+    intro: "No replica of this partition is on an active node. Start the offline nodes instead if you can. If their disks are lost, the partition restarts empty, as do all other such partitions of the topic.",
+    action: "Accept data loss",
+    kind: "danger",
+    typedName: topic,
+    step: () => ({ action: "recover", kind: "topic", name: topic }),
+    async send(query) {
+      const { partitions } = await api.recover(topic, query);
+      toast(`Recovered partitions of ${topic}: ${partitions.map((one) => one.partition).join(", ") || "none"}.`);
       done();
     },
   });

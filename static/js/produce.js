@@ -1,7 +1,9 @@
 // The form that produces one message and says where it went.
 
+import { runner } from "./actions.js";
 import * as api from "./api.js";
-import { announce, field, h, iconButton, notice, select, button } from "./dom.js";
+import { FormError } from "./dialog.js";
+import { announce, field, h, iconButton, select, button } from "./dom.js";
 import { time } from "./format.js";
 import { partitionChoice } from "./partition.js";
 import { compacts } from "./settings.js";
@@ -21,12 +23,6 @@ const HINTS = {
   tombstone: "No value: marks the key as deleted.",
 };
 
-function mistake(message) {
-  const error = new Error(message);
-  error.title = "Please check the form";
-  return error;
-}
-
 /** The members of a record that store `text` as a value of this kind, as raw JSON. */
 export function valueFields(kind, text) {
   if (kind === "tombstone") return { value: "null" };
@@ -36,21 +32,21 @@ export function valueFields(kind, text) {
     try {
       atob(packed);
     } catch {
-      throw mistake("The value is not base64: use A to Z, a to z, 0 to 9, + and /, padded with =.");
+      throw new FormError("The value is not base64: use A to Z, a to z, 0 to 9, + and /, padded with =.");
     }
     return { value_base64: JSON.stringify(packed) };
   }
   try {
     JSON.parse(text);
   } catch (error) {
-    throw mistake(`The value is not JSON: ${error.message}. Choose “Text” to send it as it is.`);
+    throw new FormError(`The value is not JSON: ${error.message}. Choose “Text” to send it as it is.`);
   }
   // Without `format`, a string would be stored as text and `null` as a tombstone.
   return { value: text.trim(), format: '"json"' };
 }
 
-/** The form; `close` is called when it is no longer wanted. */
-export function produceForm(topic, close) {
+/** The form; `close` is called when it is no longer wanted, and `published` after each record. */
+export function produceForm(topic, close, published) {
   const key = h("input", { type: "text", name: "key", autocomplete: "off", autocapitalize: "off", spellcheck: "false", placeholder: compacts(topic) ? "required" : "none" });
   const kind = select([["text", "Text"], ["json", "JSON"], ["encoded", "JSON, encoded with the schema"], ["base64", "Bytes (base64)"], ["tombstone", "None (tombstone)"]], "text", { name: "kind" });
   const value = h("textarea", { name: "value", rows: 6, spellcheck: "false", autocapitalize: "off" });
@@ -59,7 +55,7 @@ export function produceForm(topic, close) {
   const valueField = field("Value", value);
   const headers = h("div", { class: "header-rows" });
   const errors = h("div", { "aria-live": "assertive" });
-  const sent = h("ol", { class: "sent", "aria-label": "Produced" });
+  const sent = h("ol", { class: "sent", "aria-label": "Published" });
   const submit = h("button", { type: "submit", class: "button primary" }, h("span", {}, "Send"));
 
   function addHeader() {
@@ -84,20 +80,21 @@ export function produceForm(topic, close) {
   async function send() {
     const fields = valueFields(kind.value, value.value);
     if (key.value !== "") fields.key = JSON.stringify(key.value);
-    else if (kind.value === "tombstone") throw mistake("A tombstone needs the key that it deletes.");
+    else if (kind.value === "tombstone") throw new FormError("A tombstone needs the key that it deletes.");
     const pairs = headerPairs();
-    if (pairs.some(([name]) => name === "")) throw mistake("Give each header a name, or remove it.");
+    if (pairs.some(([name]) => name === "")) throw new FormError("Give each header a name, or remove it.");
     if (0 < pairs.length) fields.headers = JSON.stringify(pairs);
     if (partition.value() !== null) fields.partition = String(partition.value());
-    const { records: [place], durability } = await api.produce(topic.name, fields, kind.value === "encoded" ? { encode: true } : {});
+    const { records: [place], durability, isRepeated } = await api.produce(topic.name, fields, kind.value === "encoded" ? { encode: true } : {});
     const text = place ? `Partition ${place.partition}, offset ${place.offset}` : "Accepted";
-    sent.prepend(h("li", {}, h("strong", {}, text), h("span", { class: "hint" }, `${place ? time(place.timestamp).slice(11) : ""} ${DURABILITY[durability] ?? durability}`)));
+    sent.prepend(h("li", {}, h("strong", {}, text), h("span", { class: "hint" }, `${place ? time(place.timestamp).slice(11) : ""} ${isRepeated ? "stored by an earlier attempt" : DURABILITY[durability] ?? durability}`)));
     while (KEPT < sent.childElementCount) sent.lastElementChild.remove();
-    announce(`Produced. ${text}.`);
+    announce(`Published. ${text}.`);
+    published();
   }
 
   const form = h("form", { class: "produce-form", novalidate: true },
-    h("div", { class: "card-head" }, h("h2", {}, "Produce a message"), iconButton("Close the form", "close", { onclick: close })),
+    h("div", { class: "card-head" }, h("h2", {}, "Publish a message"), iconButton("Close the form", "close", { onclick: close })),
     h("div", { class: "fields two" },
       field("Key", key),
       1 < topic.partitions && field("Partition", partition.control)),
@@ -107,19 +104,10 @@ export function produceForm(topic, close) {
     headers,
     h("div", { class: "row between" }, button("Header", { icon: "plus", kind: "quiet", onclick: addHeader }), submit),
     errors, sent);
-  form.addEventListener("submit", async (event) => {
+  const run = runner(submit, errors);
+  form.addEventListener("submit", (event) => {
     event.preventDefault();
-    // Keys reach the form also while its button is off.
-    if (submit.disabled) return;
-    submit.disabled = true;
-    errors.replaceChildren();
-    try {
-      await send();
-    } catch (error) {
-      errors.replaceChildren(notice("error", error.denied ? "Not allowed" : error.title ?? "The message was not produced", error.message));
-    } finally {
-      submit.disabled = false;
-    }
+    run(send);
   });
   value.addEventListener("keydown", (event) => {
     if (event.key === "Enter" && !event.repeat && (event.ctrlKey || event.metaKey)) form.requestSubmit();

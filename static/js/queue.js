@@ -1,10 +1,9 @@
 // One queue: where its messages are, which died and why, and its settings.
 
-import { pageActions } from "./actions.js";
+import { pageActions, pauseButton } from "./actions.js";
 import * as api from "./api.js";
 import { keySearch } from "./by_key.js";
 import { chart } from "./chart.js";
-import { deletionDialog } from "./dialog.js";
 import { single } from "./directory.js";
 import { button, h, iconButton, pagedTable, setText, tile } from "./dom.js";
 import { findingsList } from "./findings.js";
@@ -13,12 +12,13 @@ import { placeOf } from "./groups.js";
 import { HOUR, queueRecorder } from "./history.js";
 import { jobsCard } from "./jobs.js";
 import { letterList, reasonsCard, redriveDialog, waitingIn } from "./letters.js";
-import { actionPreview } from "./preview.js";
+import { deletionDialog } from "./preview.js";
 import { follow, queueFindings, queueSettings, queueStateOf, settingsDialog } from "./queues.js";
 import { resetDialog } from "./reset.js";
 import { may } from "./session.js";
 import { facts } from "./settings.js";
 import { delayedCard, letterChooser } from "./single_messages.js";
+import { UNFINISHED } from "./states.js";
 import { topicHref } from "./topics.js";
 import { waitingKeysCard } from "./waiting_keys.js";
 
@@ -47,37 +47,36 @@ function oldestDueOf(report) {
 /** Fills the page of the queue `name`. */
 export function queue(root, signal, name) {
   const findings = findingsList({ well: "Healthy: the queue has no problems." });
-  const tiles = Object.fromEntries(["Ready", "In flight", "Delayed", "Dead letters", "Workers", "Oldest due"].map((label) => [label, tile(label)]));
+  const tiles = Object.fromEntries([...UNFINISHED.map(({ field, label }) => [field, tile(label)]), ...["Dead letters", "Workers", "Oldest due"].map((label) => [label, tile(label)])]);
   const priorities = Object.entries(PRIORITIES).map(([key, label]) => ({ key, ...tile(label) }));
   const prioritiesPart = h("section", { class: "section priorities", hidden: true },
     h("h2", {}, "Priorities"), h("dl", { class: "tiles" }, priorities.map((one) => one.element)));
   const messages = chart({
     ...HOUR, title: "Messages", format: amount, floor: 10,
-    series: [{ name: "Ready", of: (s) => s.ready }, { name: "In flight", of: (s) => s.in_flight }, { name: "Delayed", of: (s) => s.delayed }],
+    series: UNFINISHED.map(({ field, label }) => ({ name: label, of: (s) => s[field] })),
   });
   const look = follow(name);
   const draw = queueRecorder([messages], signal, name);
   const mayAlter = may("alter", "group", name);
   let found = null;
 
-  const offsetsOf = (chosen) => resetDialog({ queue: name }, found.queue.partitions, {
-    intro: "The queue restarts at the new offsets. Messages that are in flight there can no longer be acknowledged.",
+  const offsetsOf = (chosen) => resetDialog("queue", name, found.queue.partitions, {
+    intro: "The queue restarts at the new offsets. Messages that are running there can no longer be acknowledged.",
     chosen,
     done: () => load(),
   });
-  const redrive = () => redriveDialog(name, found.box, () => load());
+  const redrive = () => redriveDialog("queues", name, found.box, () => load());
 
-  const { pause, resume, outcome } = pageActions((route) => api.controlQueue(name, route), () => load());
+  const { action, outcome } = pageActions(() => load());
+  const pause = pauseButton(action, (route) => api.controlQueue(name, route));
   const setOffsets = button("Set offsets", { icon: "seek", onclick: () => offsetsOf() });
   const change = button("Change", { icon: "edit", onclick: () => settingsDialog(found.queue, () => load()) });
 
   const partitions = pagedTable("Partitions", [
     { label: "Partition", align: "main", sort: placeOf, node: (at) => h("a", { href: topicHref(at.topic, "partitions") }, placeOf(at)) },
     { label: "Done up to", align: "end", text: (at) => count(at.done) },
-    { label: "Ready", align: "end", sort: (at) => at.ready, text: (at) => count(at.ready) },
-    { label: "In flight", align: "end", sort: (at) => at.in_flight, text: (at) => count(at.in_flight) },
-    { label: "Delayed", align: "end", sort: (at) => at.delayed, text: (at) => count(at.delayed) },
-    { label: "Dead-lettered", align: "end", sort: (at) => at.dead, text: (at) => count(at.dead) },
+    ...UNFINISHED.map(({ field, label }) => ({ label, align: "end", sort: (at) => at[field], text: (at) => count(at[field]) })),
+    { label: "Dead", align: "end", sort: (at) => at.dead, text: (at) => count(at.dead) },
     { label: "Expired", align: "end", text: (at) => count(at.expired) },
     mayAlter && { label: "Actions", align: "end", node: (at) => may("read", "topic", at.topic) && iconButton(`Set the offset in ${placeOf(at)}`, "seek", { onclick: () => offsetsOf({ topic: at.topic, partition: at.partition }) }) },
   ].filter(Boolean), placeOf);
@@ -100,9 +99,9 @@ export function queue(root, signal, name) {
     outcome,
     findings.element,
     h("dl", { class: "tiles" }, Object.values(tiles).map((one) => one.element)),
+    jobs.element,
     h("div", { class: "grid-2 top-aligned" }, messages.element, reasons.element),
     prioritiesPart,
-    jobs.element,
     keys.element,
     byKey.element,
     later.element,
@@ -115,11 +114,9 @@ export function queue(root, signal, name) {
 
   function remove() {
     deletionDialog({
-      noun: "queue",
+      kind: "queue",
       name,
       intro: "This deletes the queue's delivery state. Its topics are not changed. A running worker creates the queue again with the same settings, and gets the unfinished messages, but no finished ones. A queue that you create with this name starts over.",
-      preview: actionPreview("delete", "queue", name),
-      remove: (query) => api.deleteQueue(name, query),
     });
   }
 
@@ -131,21 +128,20 @@ export function queue(root, signal, name) {
     setOffsets.hidden = !(mayAlter && mayOnTopics("read"));
     change.hidden = setOffsets.hidden || !may("create", "group", name) || (now.dead_letter !== undefined && !may("write", "topic", now.dead_letter));
     const isPaused = now.paused ?? false;
-    pause.hidden = setOffsets.hidden || isPaused;
-    resume.hidden = setOffsets.hidden || !isPaused;
+    pause.update({ isPaused, mayChange: !setOffsets.hidden });
     findings.update(queueFindings(found, health, report).map(({ letters: dead, ...told }) => (dead && mayRedrive ? { ...told, link: ["Redrive", redrive] } : told)));
-    tiles.Ready.set(amount(now.counts.ready), "waiting for delivery");
+    tiles.ready.set(amount(now.counts.ready), "for a worker or a retry");
     const locks = now.oldest_lock_ms === undefined ? "not yet acknowledged" : `oldest lock: ${span(now.oldest_lock_ms)}`;
-    tiles["In flight"].set(amount(now.counts.in_flight), now.dying ? `${count(now.dying)} being dead-lettered` : locks);
-    tiles.Delayed.set(amount(now.counts.delayed), "due later");
+    tiles.in_flight.set(amount(now.counts.in_flight), now.dying ? `${count(now.dying)} being dead-lettered` : locks);
+    tiles.delayed.set(amount(now.counts.delayed), "due later");
     tiles["Dead letters"].set(waitingIn(box), box.denied ? "you may not read them" : now.counts.dead === 0 ? "none so far" : `${count(now.counts.dead)} in total`);
     tiles.Workers.set(...workersOf(report));
     tiles["Oldest due"].set(...oldestDueOf(report));
     prioritiesPart.hidden = now.ready_by_priority === undefined;
-    for (const { key, set } of priorities) set(amount(now.ready_by_priority?.[key] ?? 0), "ready");
+    for (const { key, set } of priorities) set(amount(now.ready_by_priority?.[key] ?? 0), "waiting");
     setText(lettersHead, `Dead letters (${waitingIn(box)})`);
     lettersPart.hidden = box.letters.length === 0;
-    sendBack.hidden = box.waiting.length === 0 || !mayRedrive;
+    sendBack.hidden = (box.waiting.length === 0 && !box.more) || !mayRedrive;
     if (now.dead_letter !== undefined) all.href = topicHref(now.dead_letter);
     letters.update(box);
     reasons.update(box);
@@ -174,8 +170,7 @@ export function queue(root, signal, name) {
     name,
     stateOf: queueStateOf,
     buttons: [
-      pause,
-      resume,
+      pause.element,
       setOffsets,
       may("delete", "group", name) && button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this queue", onclick: remove }),
     ],

@@ -6,12 +6,13 @@ import { FormError, formDialog } from "./dialog.js";
 import { directory } from "./directory.js";
 import { button, command, field, h, notice, toast } from "./dom.js";
 import { FAIRNESS_FIELDS, QUEUE_LIMIT_FIELDS, fairnessFacts, queueLimitFacts } from "./fairness.js";
-import { count, exactSpan, parseSpan, plural } from "./format.js";
+import { count, exactSpan, plural, spanText } from "./format.js";
 import { healthFindings } from "./health.js";
 import { letterBox, reasonsOf, sampleOf, waitingCount, waitingIn } from "./letters.js";
-import { settingsPreview } from "./preview.js";
+import { editDialog } from "./preview.js";
 import { curl, mayAny } from "./session.js";
 import { facts, readCount, readNames, settingsForm } from "./settings.js";
+import { UNFINISHED } from "./states.js";
 
 /** Where the page of a queue is. */
 export const queueHref = (name) => `#/queues/${encodeURIComponent(name)}`;
@@ -52,25 +53,24 @@ export function queueStateOf(found) {
   return { state: "ready", text: delayed === 0 ? "Empty" : "Only delayed messages" };
 }
 
-const spanText = (text) => `${parseSpan(text)}ms`;
 const RETENTION = { true: "Keeps unacknowledged messages", false: "May delete unacknowledged messages" };
 const FIELDS = [
-  { name: "topics", label: "Topics", unset: "same as the queue's name", hint: "The topics to deliver from. Missing topics are created.", read: readNames, write: (topics) => topics.join(", ") },
-  { name: "lock", label: "Lock duration", unset: "30 s", hint: "The visibility timeout: after it, an unacknowledged message is delivered again.", read: spanText, write: exactSpan },
-  { name: "max_deliveries", label: "Maximum deliveries", unset: "5", hint: "After this many failed deliveries, a message is dead-lettered.", read: readCount, write: String, mode: "numeric" },
-  { name: "dead_letter", label: "Dead-letter topic", unset: "QUEUE.dead-letters", hint: "Enter “(none)” to drop failed messages.", read: (text) => (text === "(none)" ? "" : text), write: (topic) => topic ?? "(none)" },
-  { name: "backoff", label: "Retry backoff", unset: "1 s", hint: "Doubles with each failed delivery.", read: spanText, write: exactSpan, advanced: true },
-  { name: "max_backoff", label: "Maximum backoff", unset: "1 m", hint: "The upper limit of the retry backoff.", read: spanText, write: exactSpan, advanced: true },
-  { name: "max_in_flight", label: "Maximum in flight", unset: "10000", hint: "Unacknowledged messages per partition.", read: readCount, write: String, mode: "numeric", advanced: true },
+  { name: "topics", label: "Topics", initial: "same as the queue's name", hint: "The topics to deliver from. Missing topics are created.", read: readNames, write: (topics) => topics.join(", ") },
+  { name: "lock", label: "Lock duration", default: "30 s", hint: "The visibility timeout: after it, an unacknowledged message is delivered again.", read: spanText, write: exactSpan },
+  { name: "max_deliveries", label: "Maximum deliveries", default: "5", hint: "After this many failed deliveries, a message is dead-lettered.", read: readCount, write: String, mode: "numeric" },
+  { name: "dead_letter", label: "Dead-letter topic", initial: "QUEUE.dead-letters", hint: "Enter “(none)” to drop failed messages.", read: (text) => (text === "(none)" ? "" : text), write: (topic) => topic ?? "(none)" },
+  { name: "backoff", label: "Retry backoff", default: "1 s", hint: "Doubles with each failed delivery.", read: spanText, write: exactSpan, advanced: true },
+  { name: "max_backoff", label: "Maximum backoff", default: "1 m", hint: "The upper limit of the retry backoff.", read: spanText, write: exactSpan, advanced: true },
+  { name: "max_in_flight", label: "Maximum running per partition", default: "10000", hint: "Messages that workers have, and have not acknowledged.", read: readCount, write: String, mode: "numeric", advanced: true },
   ...QUEUE_LIMIT_FIELDS,
   ...FAIRNESS_FIELDS,
-  { name: "keep_unfinished", label: "Retention", unset: "Keeps unacknowledged messages", options: RETENTION, read: (text) => text === "true", advanced: true },
+  { name: "keep_unfinished", label: "Retention", initial: "Keeps unacknowledged messages", options: RETENTION, read: (text) => text === "true", advanced: true },
 ];
 /** What cannot be changed later. */
 const ONLY_NEW = [
-  { name: "start", label: "Start from", unset: "The oldest message", options: { latest: "New messages only" } },
-  { name: "latest_per_key", label: "Records per key", unset: "Every record", options: { true: "Latest only" }, hint: "With “Latest only”, a newer record replaces an undelivered one, and a tombstone cancels it.", read: (text) => text === "true" },
-  { name: "key_ordered", label: "Ordering", unset: "Unordered", options: { true: "FIFO per key" }, read: (text) => text === "true" },
+  { name: "start", label: "Start from", initial: "The oldest message", options: { latest: "New messages only" } },
+  { name: "latest_per_key", label: "Records per key", initial: "Every record", options: { true: "Latest only" }, hint: "With “Latest only”, a newer record replaces an undelivered one, and a tombstone cancels it.", read: (text) => text === "true" },
+  { name: "key_ordered", label: "Ordering", initial: "Unordered", options: { true: "FIFO per key" }, read: (text) => text === "true" },
 ];
 
 /** The settings of a queue as a list. */
@@ -84,7 +84,7 @@ export function queueSettings(queue) {
     ["Ordering", queue.key_ordered ? "FIFO per key" : "Unordered", "key_ordered"],
     ["Dead-letter topic", queue.dead_letter ?? "None: failed messages are dropped", "dead_letter"],
     ["Retention", RETENTION[queue.keep_unfinished], "keep_unfinished"],
-    ["Maximum in flight", `${count(queue.max_in_flight)} per partition`, "max_in_flight"],
+    ["Maximum running per partition", count(queue.max_in_flight), "max_in_flight"],
     ...queueLimitFacts(queue),
     ...fairnessFacts(queue, queue),
   ]);
@@ -92,19 +92,10 @@ export function queueSettings(queue) {
 
 /** Changes settings of a queue. */
 export function settingsDialog(queue, done) {
-  const form = settingsForm({ ...queue, lock: queue.lock_ms, backoff: queue.backoff_ms, max_backoff: queue.max_backoff_ms, keep_unfinished: String(queue.keep_unfinished) }, FIELDS);
-  const preview = settingsPreview("queue", queue.queue);
-  formDialog({
-    title: `Settings of ${queue.queue}`,
-    content: [form.element, preview.element],
-    action: "Save",
-    async submit() {
-      const settings = form.read();
-      await preview.save(settings, (query) => api.putQueue(queue.queue, settings, query));
-      toast("Settings saved.");
-      done();
-    },
-  });
+  const named = { topics: queue.queue, dead_letter: `${queue.queue}.dead-letters` };
+  const fields = FIELDS.map((setting) => ({ default: named[setting.name], ...setting }));
+  const form = settingsForm({ ...queue, lock: queue.lock_ms, backoff: queue.backoff_ms, max_backoff: queue.max_backoff_ms, keep_unfinished: String(queue.keep_unfinished) }, fields);
+  editDialog({ kind: "queue", name: queue.queue, content: form.element, read: form.read, done });
 }
 
 function createDialog() {
@@ -117,10 +108,7 @@ function createDialog() {
     async submit() {
       const chosen = name.value.trim();
       if (chosen === "") throw new FormError("Give the queue a name.", name);
-      const { queues: known, missing } = await api.queues();
-      if (missing) throw new FormError(`Cannot check whether queue ${chosen} already exists: ${missing}`);
-      if (known.some(({ queue }) => queue === chosen)) throw new FormError(`Queue ${chosen} already exists. Change its settings on its page.`, name);
-      await api.putQueue(chosen, form.read());
+      await api.put({ kind: "queue", name: chosen, isNew: true, settings: form.read() });
       toast(`Queue ${chosen} created.`);
       location.hash = queueHref(chosen);
     },
@@ -147,9 +135,7 @@ export function queues(root, signal) {
     },
     stateOf: queueStateOf,
     columns: [
-      { label: "Ready", align: "end", sort: ({ summary }) => summary.ready, text: number((counts) => counts.ready) },
-      { label: "In flight", align: "end", sort: ({ summary }) => summary.in_flight, text: number((counts) => counts.in_flight) },
-      { label: "Delayed", align: "end", sort: ({ summary }) => summary.delayed, text: number((counts) => counts.delayed) },
+      ...UNFINISHED.map(({ field: state, label }) => ({ label, align: "end", sort: ({ summary }) => summary[state], text: number((counts) => counts[state]) })),
       { label: "Dead letters", align: "end", sort: ({ found, summary }) => (found ? waitingCount(found.box) : summary.dead), text: ({ found }) => (found ? waitingIn(found.box) : "–") },
     ],
     actions: mayAny("create", "group") ? [create()] : [],

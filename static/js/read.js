@@ -4,19 +4,17 @@ import { records } from "./api.js";
 import { decode } from "./record.js";
 
 const READ_BYTES = 8 * 1024 * 1024;
-/** Pages that are read of a log whose end nobody has named. */
-const PAGES = 20;
 
 /**
- * Reads pages of `wanted`, a `partition` (`null`: all), a `filter`, `decode`, `redriven` and a `signal`, from `start` on
+ * Reads pages of `wanted`, a `partition`, a `filter`, `decode`, `redriven` and a `signal`, from `start` on
  * until `most` records are there, the offset `end` is reached, or nothing more comes. Says where to go on,
- * whether that is the log's end (`ended`), and whether records were `damaged` and left out. `maxPages` and `pageBytes`
- * of `wanted` lower the limits.
+ * whether that is the log's end (`ended`), and whether records were `damaged` and left out. Without an `end`, it reads
+ * one page. `pageBytes` of `wanted` lowers the size of a page.
  */
 export async function pages(topic, wanted, start, most, end = null) {
   const found = [];
   let [at, ended, damaged] = [start, false, false];
-  const goesOn = (page) => (end === null ? page < (wanted.maxPages ?? PAGES) : Number.parseInt(at, 10) < end);
+  const goesOn = (page) => (end === null ? page === 0 : Number.parseInt(at, 10) < end);
   const bytes = Math.min(READ_BYTES, wanted.pageBytes ?? READ_BYTES);
   for (let page = 0; !ended && found.length < most && goesOn(page); page += 1) {
     const query = { ...wanted.filter, decode: wanted.decode, redriven: wanted.redriven, from: at, limit: most - found.length, max_bytes: bytes };
@@ -28,8 +26,7 @@ export async function pages(topic, wanted, start, most, end = null) {
     } catch (error) {
       if (error.code !== "record_corrupt") throw error;
       damaged = true;
-      // Behind the damage of one of several partitions nobody can say where to go on in all.
-      if (wanted.partition !== null && error.start_offset !== undefined) at = String(error.start_offset);
+      if (error.start_offset !== undefined) at = String(error.start_offset);
       else if (found.length === 0) throw error;
       else break;
     }

@@ -218,8 +218,6 @@ export async function republishDialog(record) {
     /** @type {Fields} */
     const fields = { ...key.read(), ...value.read(), headers: JSON.stringify(pairs) };
     if (number !== "") fields.partition = String(Number(number));
-    // Producing would create a mistyped topic.
-    await api.topic(name);
     if (encoded.length !== 0) await checkEncoding(name, [key, value], storedHeaders);
     const { records: [place] } = await api.produce(name, fields, encoded.length !== 0 ? { encode: true } : {});
     toast(`Republished to ${name}${place ? `, partition ${place.partition}, offset ${place.offset}` : ""}.`);

@@ -3,6 +3,7 @@
 import { json } from "./api.js";
 import { formDialog } from "./dialog.js";
 import { button, h, setText } from "./dom.js";
+import { minute } from "./security.js";
 import { isAdmin } from "./session.js";
 
 /**
@@ -29,7 +30,7 @@ export function retentionHold(signal) {
     hold = time?.hold ?? null;
     element.hidden = hold === null;
     resume.hidden = !isAdmin();
-    setText(text, hold ? `Deletion by age is held until ${new Date(hold.ends_at).toLocaleString()}. ` : "");
+    setText(text, hold ? `Deletion by age is held until ${minute(hold.ends_at)}. ` : "");
   }
 
   function confirm() {

@@ -1,14 +1,14 @@
 // One schedule: its times, why it cannot write, and its settings.
 
-import { pageActions } from "./actions.js";
-import { json, request } from "./api.js";
-import { deletionDialog } from "./dialog.js";
+import { pageActions, pauseButton } from "./actions.js";
+import { json, request, writeOnce } from "./api.js";
 import { single } from "./directory.js";
 import { button, h, tile, toast } from "./dom.js";
 import { findingsList } from "./findings.js";
-import { amount } from "./format.js";
+import { TIME_ZONE, amount } from "./format.js";
 import { healthFindings } from "./health.js";
 import { members } from "./json.js";
+import { deletionDialog } from "./preview.js";
 import { MISSED, scheduleDialog } from "./schedule_form.js";
 import { stateOf, timingOf, when } from "./schedules.js";
 import { facts } from "./settings.js";
@@ -17,6 +17,21 @@ const DECLARED = "A worker declares this schedule for its task. To stop it, paus
 
 /** @type {(name: string, record?: string) => boolean} A user may choose such a name too, so a visible record must name the task. */
 const isDeclared = (name, record) => (record === undefined ? name.includes(".cron.") : name.endsWith(`.cron.${JSON.parse(record).headers?.task}`));
+
+/**
+ * A due time as the clocks of the schedule's zone show it, unless that is the reader's.
+ * @param {string | undefined} time
+ * @param {import("./schedules.js").Schedule} schedule
+ */
+function inOwnZone(time, { timezone: timeZone = TIME_ZONE }) {
+  if (time === undefined || timeZone === TIME_ZONE) return undefined;
+  try {
+    return `${new Date(time).toLocaleString("en-GB", { timeZone, weekday: "short", hour: "2-digit", minute: "2-digit" })} in ${timeZone}`;
+  } catch {
+    // The node may know a zone that the browser does not.
+    return undefined;
+  }
+}
 
 /**
  * Fills the page of the schedule `name`.
@@ -32,15 +47,18 @@ export function schedule(root, signal, name) {
   const declared = h("p", { class: "hint declared" }, DECLARED);
   const intro = () => (declared.hidden ? "It writes no more records. Its topic is kept." : DECLARED);
 
-  const post = (/** @type {string} */ route) => json("POST", `${path}/${route}`);
-  const { pause, resume, action, outcome } = pageActions(post, () => load());
-  const run = action("Run now", "send", () => post("run").then(() => toast("The record was written.")));
+  const { action, outcome } = pageActions(() => load());
+  const pause = pauseButton(action, (route) => json("POST", `${path}/${route}`));
+  const run = action("Run now", "send", async () => {
+    const { isRepeated } = await writeOnce(`${path}/run`);
+    toast(isRepeated ? "An earlier attempt had written the record." : "The record was written.");
+  });
   const change = button("Change", { icon: "edit" });
   const remove = button("Delete", {
     icon: "trash",
     kind: "quiet-danger",
     title: "Delete this schedule",
-    onclick: () => deletionDialog({ noun: "schedule", name, intro: intro(), remove: () => json("DELETE", path) }),
+    onclick: () => deletionDialog({ kind: "schedule", name, intro: intro() }),
   });
 
   /**
@@ -48,15 +66,14 @@ export function schedule(root, signal, name) {
    * @param {string | undefined} record As JSON text.
    */
   function paint(one, record) {
-    pause.hidden = !one.may_change || one.state === "paused";
-    resume.hidden = !one.may_change || one.state !== "paused";
+    pause.update({ isPaused: one.state === "paused", mayChange: one.may_change });
     run.hidden = !one.may_run;
     change.hidden = !one.may_change || record === undefined;
     change.onclick = () => scheduleDialog(load, one, record);
     remove.hidden = !one.may_delete;
     declared.hidden = !isDeclared(name, record);
-    next.set(when(one.next_time), "in your time zone");
-    last.set(when(one.last_time), "due time of the last record");
+    next.set(when(one.next_time), inOwnZone(one.next_time, one) ?? "in your time zone");
+    last.set(when(one.last_time), inOwnZone(one.last_time, one) ?? "due time of the last record");
     written.set(one.written === undefined ? "?" : amount(one.written), "due times with a record");
     skipped.set(one.skipped === undefined ? "?" : amount(one.skipped), "missed times without one");
     const list = facts([
@@ -76,7 +93,7 @@ export function schedule(root, signal, name) {
     noun: "schedule",
     name,
     stateOf,
-    buttons: [pause, resume, run, remove],
+    buttons: [pause.element, run, remove],
     body: h("div", {},
       outcome, health.element, declared,
       h("dl", { class: "tiles" }, [next, last, written, skipped].map((one) => one.element)),

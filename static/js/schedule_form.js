@@ -1,19 +1,13 @@
 // The form that creates or changes a schedule.
 
-import { exists, json } from "./api.js";
-import { FormError, formDialog } from "./dialog.js";
-import { field, h, select, toast } from "./dom.js";
+import { FormError } from "./dialog.js";
+import { field, h, select } from "./dom.js";
+import { TIME_ZONE, exactSpan, spanText } from "./format.js";
+import { ownedDialog } from "./preview.js";
 
 /** @type {Record<string, string>} */
 export const MISSED = { latest: "The newest is written", all: "The newest 1,000 are written", skip: "None is written" };
 const PLAIN = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
-const UNITS = Object.entries({ d: 86_400_000, h: 3_600_000, m: 60_000, s: 1000 });
-
-/** An interval as the API takes it, in its largest whole unit. */
-function intervalText(/** @type {number} */ ms) {
-  const [unit, size] = UNITS.find(([, one]) => ms % one === 0) ?? ["ms", 1];
-  return `${ms / size}${unit}`;
-}
 
 /**
  * @param {(name: string) => void} onSaved
@@ -26,13 +20,16 @@ export function scheduleDialog(onSaved, current, currentRecord = '{"value": "tic
   const [name, topic] = [input("name"), input("topic", current?.topic)];
   const kind = select([["cron", "A cron expression"], ["every", "An interval"]], current?.every_ms === undefined ? "cron" : "every", { name: "kind" });
   const cron = input("cron", current?.cron);
-  const timezone = input("timezone", current?.timezone ?? Intl.DateTimeFormat().resolvedOptions().timeZone);
-  const every = input("every", current?.every_ms === undefined ? "" : intervalText(current.every_ms));
+  const timezone = input("timezone", current?.timezone ?? TIME_ZONE);
+  const zones = h("datalist", { id: "time-zones" }, ["UTC", ...Intl.supportedValuesOf("timeZone")].map((value) => h("option", { value })));
+  timezone.setAttribute("list", zones.id);
+  timezone.placeholder = "UTC";
+  const every = input("every", current?.every_ms === undefined ? "" : exactSpan(current.every_ms));
   const record = h("textarea", { ...PLAIN, name: "record", rows: 4, value: currentRecord });
   const missed = select(Object.entries(MISSED), current?.missed ?? "latest", { name: "missed" });
   const encode = select([["no", "No"], ["yes", "Yes"]], current?.encode ? "yes" : "no", { name: "encode" });
   const byCron = [field("Cron expression", cron, "Minute, hour, day, month and weekday, such as 0 9 * * MON-FRI."), field("Time zone", timezone)];
-  const byInterval = field("Interval", every, "From 1s to 366d.");
+  const byInterval = field("Interval", every, "From 1 s to 366 d.");
   function arrange() {
     for (const one of byCron) one.hidden = kind.value !== "cron";
     byInterval.hidden = kind.value === "cron";
@@ -40,33 +37,21 @@ export function scheduleDialog(onSaved, current, currentRecord = '{"value": "tic
   kind.addEventListener("change", arrange);
   arrange();
 
-  async function submit() {
-    const chosen = current?.name ?? name.value.trim();
-    // Browsers remove "." and ".." from a path.
-    if (/^\.{0,2}$/.test(chosen)) throw new FormError("Name the schedule.", name);
+  function read() {
     try {
       JSON.parse(record.value);
     } catch (error) {
       throw new FormError(`The record is not JSON: ${/** @type {Error} */ (error).message}`, record);
     }
-    const path = `/v1/schedules/${encodeURIComponent(chosen)}`;
-    if (!current && await exists(path)) throw new FormError(`There is a schedule ${chosen} already.`, name);
-    const timing = kind.value === "cron" ? { cron: cron.value, timezone: timezone.value } : { every: every.value };
+    const timing = kind.value === "cron" ? { cron: cron.value, timezone: timezone.value.trim() || undefined } : { every: spanText(every.value) };
     const settings = JSON.stringify({ topic: topic.value.trim(), ...timing, missed: missed.value, encode: encode.value === "yes" });
     // The record goes as it was typed, so that its numbers keep their digits.
-    await json("PUT", path, { body: `{"record":${record.value},${settings.slice(1)}` });
-    toast(`Schedule ${chosen} saved.`);
-    onSaved(chosen);
+    return `{"record":${record.value},${settings.slice(1)}`;
   }
-  formDialog({
-    title: current ? `Change ${current.name}` : "New schedule",
-    intro: "You become its owner, and it writes with your permissions.",
-    content: [
-      !current && field("Name", name), field("Topic", topic), field("Timing", kind), ...byCron, byInterval,
-      field("Record", record, "A JSON object with a value, and optionally a key and headers."),
-      field("Missed times", missed), field("Encode with the topic's schema", encode),
-    ],
-    action: current ? "Save" : "Create schedule",
-    submit,
-  });
+  const content = [
+    !current && field("Name", name), field("Topic", topic), field("Timing", kind), ...byCron, zones, byInterval,
+    field("Record", record, "A JSON object with a value, and optionally a key and headers."),
+    field("Missed times", missed), field("Encode with the topic's schema", encode),
+  ];
+  ownedDialog({ kind: "schedule", current: current?.name, nameInput: name, content, read, onSaved });
 }

@@ -1,6 +1,6 @@
 // The routes of the schema registry, and of a topic's schema.
 
-import { json } from "./api.js";
+import { conditionally, json } from "./api.js";
 
 /**
  * @typedef {{ name: string, subject: string, version: number }} Reference
@@ -39,8 +39,9 @@ export const version = (subject, number, signal) => get(`/subjects/${segment(sub
 /** @type {(id: string) => Promise<Definition>} */
 export const byId = (id) => get(`/schemas/ids/${id}`);
 
-/** @type {(subject: string, definition: Definition) => Promise<Version>} */
-export const register = (subject, definition) => send("POST", `/subjects/${segment(subject)}/versions`, definition);
+/** @type {(subject: string, definition: Definition, isNew: boolean) => Promise<Version>} Adds the first version of a subject, or a further one. */
+export const register = (subject, definition, isNew) => conditionally({ kind: "subject", name: subject, isNew },
+  async (headers) => (await json("POST", `/subjects/${segment(subject)}/versions`, { body: JSON.stringify(definition), headers })).body);
 
 /** @type {(subject: string, definition: Definition) => Promise<{ is_compatible: boolean, messages?: string[] }>} */
 export const check = (subject, definition) => send("POST", `/compatibility/subjects/${segment(subject)}/versions?verbose=true`, definition);

@@ -52,6 +52,9 @@ export function registerDialog(base, done) {
   const text = h("textarea", { name: "schema", rows: 14, wrap: "off", spellcheck: "false", autocapitalize: "off", value: base ? textOf(base) : "" });
   const references = referenceRows(base?.references ?? []);
   const verdict = h("div", { class: "verdict", "aria-live": "polite" });
+  const addsVersion = h("input", { type: "checkbox", name: "consent" });
+  const question = h("label", { class: "check consent", hidden: true }, addsVersion, "Add a version to the existing subject, also for the topics that are bound to it");
+  subject.addEventListener("input", () => { [question.hidden, addsVersion.checked] = [true, false]; });
   let edits = 0;
 
   /** @returns {[string, registry.Definition]} */
@@ -95,11 +98,15 @@ export function registerDialog(base, done) {
         button("Reference", { icon: "plus", kind: "quiet", onclick: references.add }),
         button("Check compatibility", { icon: "check", onclick: check })),
       verdict,
+      question,
     ],
     action: "Register",
     async submit() {
       verdict.replaceChildren();
-      const registered = await registry.register(...read());
+      const registered = await registry.register(...read(), !base && !addsVersion.checked).catch((error) => {
+        if (error.code === "exists") [question.hidden, error.control] = [false, addsVersion];
+        throw error;
+      });
       toast(`The schema is version ${registered.version} of ${registered.subject}.`);
       done(registered);
     },

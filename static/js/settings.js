@@ -75,46 +75,48 @@ const orLifted = (read, word) => (text) => (text.toLowerCase() === word ? null :
 
 const FIELDS = [
   { name: "partitions", label: "Partitions", hint: "More partitions allow more parallel consumers. The number can only grow.", read: readCount, write: String, mode: "numeric" },
-  { name: "cleanup", label: "Cleanup policy", hint: "Compaction keeps only the latest record of each key, and every record needs a key.", options: CLEANUP, unset: "Default (delete)" },
-  { name: "retention_ms", label: "Retention time", hint: "Such as 12 h or 7 d; “forever” sets no limit.", read: orLifted(parseSpan, "forever"), write: (v) => (v === null ? "forever" : exactSpan(v)) },
-  { name: "retention_bytes", label: "Retention size per partition", hint: "Such as 10 GiB; “unlimited” sets no limit.", read: orLifted(parseSize, "unlimited"), write: (v) => (v === null ? "unlimited" : exactBytes(v)) },
-  { name: "compression", label: "Compression", options: COMPRESSION },
-  { name: "durability", label: "Durability", options: DURABILITY },
+  { name: "cleanup", label: "Cleanup policy", hint: "Compaction keeps only the latest record of each key, and every record needs a key.", options: CLEANUP, initial: "Default (delete)" },
+  { name: "retention_ms", label: "Retention time", default: "7 d", hint: "Such as 12 h or 7 d; “forever” sets no limit.", read: orLifted(parseSpan, "forever"), write: (v) => (v === null ? "forever" : exactSpan(v)) },
+  { name: "retention_bytes", label: "Retention size per partition", default: "unlimited", hint: "Such as 10 GiB; “unlimited” sets no limit.", read: orLifted(parseSize, "unlimited"), write: (v) => (v === null ? "unlimited" : exactBytes(v)) },
+  { name: "compression", label: "Compression", options: COMPRESSION, initial: "Default (as sent by the producer)" },
+  { name: "durability", label: "Durability", options: DURABILITY, initial: "Default (on disk)" },
   { name: "tiered", label: "Tiered storage", hint: "Uploading needs a cluster with an object store, and is the default there.", options: TIERED, read: (text) => text === "true", write: String, advanced: true },
-  { name: "local_retention_ms", label: "Local retention time", hint: "How long uploaded records stay on disk, such as 6 h; “unlimited” sets no limit.", read: orLifted(parseSpan, "unlimited"), write: (v) => (v === null ? "unlimited" : exactSpan(v)), advanced: true },
-  { name: "local_retention_bytes", label: "Local retention size per partition", hint: "Above this size, uploaded records leave the disk; “unlimited” sets no limit.", read: orLifted(parseSize, "unlimited"), write: (v) => (v === null ? "unlimited" : exactBytes(v)), advanced: true },
-  { name: "timestamp_type", label: "Timestamp type", options: TIMESTAMP, advanced: true },
+  { name: "local_retention_ms", label: "Local retention time", default: "unlimited", hint: "How long uploaded records stay on disk, such as 6 h; “unlimited” sets no limit.", read: orLifted(parseSpan, "unlimited"), write: (v) => (v === null ? "unlimited" : exactSpan(v)), advanced: true },
+  { name: "local_retention_bytes", label: "Local retention size per partition", default: "unlimited", hint: "Above this size, uploaded records leave the disk; “unlimited” sets no limit.", read: orLifted(parseSize, "unlimited"), write: (v) => (v === null ? "unlimited" : exactBytes(v)), advanced: true },
+  { name: "timestamp_type", label: "Timestamp type", options: TIMESTAMP, initial: "Default (create time)", advanced: true },
   { name: "replication_factor", label: "Replication factor", hint: "Replicas of each partition, at most one per node.", read: readCount, write: String, mode: "numeric", advanced: true },
   { name: "min_insync_replicas", label: "Minimum in-sync replicas", hint: "With fewer, writes with acks=all are refused.", read: readCount, write: String, mode: "numeric", advanced: true },
-  { name: "unclean_election", label: "Unclean leader election", options: UNCLEAN, advanced: true },
-  { name: "tombstone_retention_ms", label: "Tombstone retention", hint: "How long compaction keeps a tombstone, such as 1 d.", read: parseSpan, write: exactSpan, advanced: true },
-  { name: "min_compaction_lag_ms", label: "Minimum compaction lag", hint: "Compaction removes no record that is younger.", read: parseSpan, write: exactSpan, advanced: true },
-  { name: "max_record_bytes", label: "Maximum record size", hint: "Key, value and headers together; at most 16 MiB.", read: parseSize, write: exactBytes, advanced: true },
-  { name: "segment_bytes", label: "Segment size", hint: "A segment file of this size is sealed.", read: parseSize, write: exactBytes, advanced: true },
-  { name: "segment_ms", label: "Segment age", hint: "A segment whose first record is this old is sealed.", read: parseSpan, write: exactSpan, advanced: true },
+  { name: "unclean_election", label: "Unclean leader election", options: UNCLEAN, initial: "Default (an operator chooses)", advanced: true },
+  { name: "tombstone_retention_ms", label: "Tombstone retention", default: "1 d", hint: "How long compaction keeps a tombstone.", read: parseSpan, write: exactSpan, advanced: true },
+  { name: "min_compaction_lag_ms", label: "Minimum compaction lag", default: "0 ms", hint: "Compaction removes no record that is younger.", read: parseSpan, write: exactSpan, advanced: true },
+  { name: "max_record_bytes", label: "Maximum record size", default: "4 MiB", hint: "Key, value and headers together; at most 16 MiB.", read: parseSize, write: exactBytes, advanced: true },
+  { name: "segment_bytes", label: "Segment size", default: "256 MiB", hint: "A segment file of this size is sealed.", read: parseSize, write: exactBytes, advanced: true },
+  { name: "segment_ms", label: "Segment age", default: "1 d", hint: "A segment whose first record is this old is sealed.", read: parseSpan, write: exactSpan, advanced: true },
 ];
 
 /** A topic's fields, except for the settings of these names. */
 export const fieldsWithout = (/** @type {string[]} */ names) => FIELDS.filter(({ name }) => !names.includes(name));
 
 /**
- * The form. With `current` settings it shows them and `read` gives what was changed; without, empty
- * fields mean the node's defaults and `read` gives what was filled in. `fields` are a topic's unless
- * others are given, which may say what they are when `unset`, and which value they get when `cleared`.
+ * The form. With `current` settings it shows them and `read` gives what was changed; without, `read` gives what was
+ * filled in. `fields` are a topic's unless others are given. An empty field means its `default`, which is a text as the
+ * user would type it, and its placeholder. A field without one may be empty only for a new object, and `initial` says
+ * what it gets then.
  */
 export function settingsForm(current, fields = FIELDS) {
   const controls = fields.map((setting) => {
     const was = current ? (setting.write ? setting.write(current[setting.name]) : current[setting.name]) : "";
+    const empty = setting.default || (was === "" ? setting.initial ?? "The node's default" : undefined);
     const control = setting.options
-      ? select([...(current && was !== "" ? [] : [["", setting.unset ?? "The node's default"]]), ...Object.entries(setting.options)], was, { name: setting.name })
-      : h("input", { type: "text", name: setting.name, value: was, autocomplete: "off", spellcheck: "false", inputmode: setting.mode, placeholder: current && setting.cleared === undefined ? undefined : setting.unset ?? "default" });
+      ? select([...(was === "" ? [["", empty]] : []), ...Object.entries(setting.options)], was, { name: setting.name })
+      : h("input", { type: "text", name: setting.name, value: was, autocomplete: "off", spellcheck: "false", inputmode: setting.mode, placeholder: empty });
     return { setting, control, was };
   });
   const place = (advanced) => controls.filter(({ setting }) => Boolean(setting.advanced) === advanced)
     .map(({ setting, control }) => field(setting.label, control, setting.hint));
   const more = h("details", { class: "more" }, h("summary", {}, "More settings"), h("div", { class: "fields" }, place(true)));
 
-  const element = h("div", {}, h("div", { class: "fields" }, place(false)), more);
+  const element = h("div", {}, h("div", { class: "fields" }, place(false)), fields.some((setting) => setting.advanced) && more);
   const [cleanup, tiered] = ["cleanup", "tiered"].map((name) => controls.find(({ setting }) => setting.name === name)?.control);
   function showRetention() {
     for (const { setting, control } of controls) {
@@ -130,16 +132,13 @@ export function settingsForm(current, fields = FIELDS) {
     read() {
       const patch = {};
       for (const { setting, control, was } of controls) {
-        const text = control.value.trim();
-        if (text === was || control.parentElement.hidden) continue;
-        if (text === "") {
-          if (setting.cleared !== undefined) patch[setting.name] = setting.cleared;
-          continue;
-        }
+        const typed = control.value.trim();
+        if (typed === was || control.parentElement.hidden) continue;
+        const text = typed || setting.default;
+        if (text === undefined) throw new FormError(`${setting.label}: enter a value. It has no default to go back to.`, control);
         try {
           patch[setting.name] = setting.read ? setting.read(text) : text;
         } catch (error) {
-          if (setting.advanced) more.open = true;
           throw new FormError(`${setting.label}: ${error.message}`, control);
         }
       }

@@ -27,27 +27,21 @@ export const pathOf = (/** @type {Kind} */ kind, /** @type {string} */ name) => 
 const idOf = (/** @type {Stored} */ { partition, offset }) => `${partition}:${offset}`;
 const placeOf = (/** @type {Delayed} */ { topic, record }) => `${topic}/${idOf(record)}`;
 
-let removalCount = 0;
-
-/** Changes when this page has redriven or discarded chosen letters, which changes no offset. */
-export const removals = () => removalCount;
-
 /**
- * Leaves out the records of a dead-letter topic that were redriven or discarded one by one.
- * @template {Stored} T
- * @param {string} queue
- * @param {T[]} records
+ * The newest dead letters, newest first. The node warns if it left older ones out of a search by key.
+ * @param {string} path The route of the queue or subscription.
+ * @param {{ limit: number, key?: string }} query
  * @param {AbortSignal} signal
+ * @returns {Promise<{ records: Stored[], isFull: boolean, warning: string | null }>} With `isFull`, there may be older ones.
  */
-export async function withoutRemoved(queue, records, signal) {
-  if (records.length === 0) return records;
-  const response = await request("GET", `${pathOf("queues", queue)}/dead-letters`, { query: { limit: records.length }, signal });
+export async function deadLetters(path, query, signal) {
+  const response = await request("GET", `${path}/dead-letters`, { query, signal });
   const text = await response.text();
-  /** @type {Stored[]} */
-  const listed = JSON.parse(text).records;
-  const ids = new Set(listed.map(idOf));
-  const knownFrom = listed.length === records.length || LONG_LIST_BYTES < text.length ? listed[0].timestamp : -Infinity;
-  return records.filter((record) => ids.has(idOf(record)) || record.timestamp < knownFrom);
+  // JSON.parse would round the numbers in their values.
+  const body = members(text);
+  const topic = JSON.parse(body.get("topic") ?? "null");
+  const records = elements(body.get("records") ?? "[]").map((/** @type {string} */ raw) => /** @type {any} */ ({ ...decode(raw), topic })).reverse();
+  return { records, isFull: records.length === query.limit || LONG_LIST_BYTES < text.length, warning: response.headers.get("Pilgrimage-Warning") };
 }
 
 /**
@@ -119,7 +113,6 @@ export async function changeLetters(kind, name, action, records) {
   const chosen = records.map((record) => `{"partition":${record.partition},"offset":${record.offset}}`);
   const { body } = await json("POST", `${pathOf(kind, name)}/dead-letters/${action}`, { body: `{"letters":[${chosen}]}` });
   toast(`${plural(body.redriven ?? body.discarded, "dead letter")} ${"redriven" in body ? "redriven" : "discarded"}.`);
-  removalCount++;
 }
 
 /**

@@ -2,12 +2,12 @@
 
 import { json } from "./api.js";
 import { BASE_URL } from "./base.js";
-import { deletionDialog } from "./dialog.js";
 import { single } from "./directory.js";
 import { button, copyText, h, setText, table, tile } from "./dom.js";
 import { findingsList } from "./findings.js";
 import { amount, count, shortTime } from "./format.js";
 import { healthFindings } from "./health.js";
+import { deletionDialog } from "./preview.js";
 import { facts } from "./settings.js";
 import { SCHEMES, sourceDialog } from "./source_form.js";
 import { lastAccepted, stateOf } from "./sources.js";
@@ -73,7 +73,7 @@ export function source(root, signal, name) {
     icon: "trash",
     kind: "quiet-danger",
     title: "Delete this source",
-    onclick: () => deletionDialog({ noun: "source", name, intro: "The provider's requests will be refused, and the secrets are deleted. The topic is kept.", remove: () => json("DELETE", path) }),
+    onclick: () => deletionDialog({ kind: "source", name, intro: "The provider's requests will be refused, and the secrets are deleted. The topic is kept." }),
   });
 
   /** @param {Source} one */

@@ -1,8 +1,8 @@
 // The form that creates or changes a webhook source.
 
-import { exists, json } from "./api.js";
-import { FormError, formDialog } from "./dialog.js";
-import { field, h, select, toast } from "./dom.js";
+import { FormError } from "./dialog.js";
+import { field, h, select } from "./dom.js";
+import { ownedDialog } from "./preview.js";
 import { textInput } from "./security.js";
 
 /** @type {Record<string, string>} */
@@ -21,7 +21,7 @@ export function sourceDialog(onSaved, current) {
   const name = textInput("name", { maxlength: 128, placeholder: "billing" });
   const topic = textInput("topic", { value: current?.topic, placeholder: "payments" });
   const verify = select(Object.entries(SCHEMES), current?.verify ?? "standard", { name: "verify" });
-  const [secret, second] = [textInput("secret"), textInput("second_secret")];
+  const [secret, second] = ["secret", "second_secret"].map((one) => textInput(one, { type: "password", autocomplete: "new-password" }));
   const keyFrom = textInput("key_from", { value: current?.key_from });
   const idFrom = textInput("id_from", { value: current?.id_from });
   const typeFrom = textInput("event_type_from", { value: current?.event_type_from });
@@ -48,30 +48,17 @@ export function sourceDialog(onSaved, current) {
   verify.addEventListener("change", arrange);
   arrange();
 
-  async function submit() {
-    const chosen = current?.name ?? name.value.trim();
-    // Browsers remove "." and ".." from a path.
-    if (/^\.{0,2}$/.test(chosen)) throw new FormError("Name the source.", name);
+  function read() {
     if (topic.value.trim() === "") throw new FormError("Enter a topic.", topic);
     const secrets = [secret, second].map((one) => one.value.trim()).filter((text) => text !== "");
     if (secret.value.trim() === "") {
       if (!current) throw new FormError("Enter the secret.", secret);
       if (secrets.length !== 0) throw new FormError("Enter the first secret too, because the stored ones are replaced.", secret);
     }
-    const path = `/v1/sources/${encodeURIComponent(chosen)}`;
-    if (!current && await exists(path)) throw new FormError(`There is a source ${chosen} already.`, name);
     // A prefix may end with a space.
     const settings = Object.fromEntries([topic, verify, keyFrom, idFrom, typeFrom, ...extras.filter(applies)].map((one) => [one.name, one === prefix ? one.value : one.value.trim()]));
-    await json("PUT", path, { body: JSON.stringify({ ...settings, secrets: secrets.length === 0 ? undefined : secrets }) });
-    toast(`Source ${chosen} saved.`);
-    onSaved(chosen);
+    return { ...settings, secrets: secrets.length === 0 ? undefined : secrets };
   }
-  formDialog({
-    title: current ? `Change ${current.name}` : "New source",
-    intro: "You become its owner, and it writes with your permissions.",
-    content,
-    action: current ? "Save" : "Create source",
-    submit,
-  });
+  ownedDialog({ kind: "source", current: current?.name, nameInput: name, content, read, onSaved });
   (current ? topic : name).focus();
 }

@@ -23,7 +23,7 @@ export function stateOf({ warning, notice: doubt, accepted, duplicates, refused 
   if (warning !== undefined) return { state: "down", text: "Refusing events" };
   if (doubt !== undefined) return { state: "unknown", text: "All requests refused" };
   if (accepted + duplicates !== 0) return { state: "ready", text: "Active" };
-  return { state: "unknown", text: refused === 0 ? "Waiting for requests" : "All requests refused" };
+  return { state: "unknown", text: refused === 0 ? "No requests since the nodes started" : "All requests refused" };
 }
 
 export const lastAccepted = (/** @type {Source} */ { last_accepted_at: at }) => (at === undefined ? "–" : shortTime(at).replace(/\.\d+$/, ""));

@@ -1,7 +1,9 @@
 // One subject: a version, its changes against another, and the subject's compatibility level.
 
-import { deletionDialog, formDialog } from "./dialog.js";
+import { param, setParams } from "./address.js";
+import { formDialog } from "./dialog.js";
 import { button, copyText, failure, field, h, iconButton, notice, select, toast } from "./dom.js";
+import { deletionDialog } from "./preview.js";
 import * as registry from "./schema_api.js";
 import { registerDialog } from "./schema_form.js";
 import { TYPES, diffView, schemaView, textOf, typeOf } from "./schema_text.js";
@@ -59,7 +61,7 @@ function versionCard(version, numbers, signal) {
   const options = numbers.toReversed().map((number, at) => [String(number), at === 0 ? `${number} (latest)` : String(number)]);
   const own = String(version.version);
   const shown = select(options, own, { name: "version" });
-  const other = select([["", "Nothing"], ...options.filter(([number]) => number !== own)], "", { name: "compare" });
+  const other = select([["", "Nothing"], ...options.filter(([number]) => number !== own)], param("compare"), { name: "compare" });
   const view = h("div", {}, schemaView(version));
   shown.addEventListener("change", () => { location.hash = subjectHref(version.subject, Number(shown.value)); });
 
@@ -72,11 +74,14 @@ function versionCard(version, numbers, signal) {
       return [failure(`Version ${number} could not be read`, error)];
     }
   }
-  other.addEventListener("change", async () => {
+  async function compare() {
     const wanted = other.value;
+    setParams({ compare: wanted });
     const content = wanted === "" ? [schemaView(version)] : await comparison(wanted);
     if (other.value === wanted) view.replaceChildren(...content);
-  });
+  }
+  other.addEventListener("change", compare);
+  if (other.value !== "") compare();
   return h("div", { class: "card schema-version" },
     h("div", { class: "filters" },
       field("Version", shown),
@@ -117,10 +122,11 @@ export async function subject(root, signal, name, number) {
     if (!signal.aborted) subject(root, signal, name, number);
   };
   const remove = () => deletionDialog({
+    kind: "schema",
     noun: "subject",
     name,
-    list: "schemas",
     intro: "This is a soft delete: the versions disappear from lists and checks, and existing records can still be decoded.",
+    // The registry's routes take no condition.
     remove: () => registry.deleteSubject(name),
   });
   const register = () => registerDialog(version, (registered) => { location.hash = subjectHref(name, registered.version); });

@@ -1,20 +1,20 @@
 // One push subscription: its backlog, recent attempts, dead letters and settings.
 
-import { pageActions } from "./actions.js";
+import { pageActions, pauseButton } from "./actions.js";
+import { changeCount } from "./api.js";
 import { keySearch } from "./by_key.js";
-import { deletionDialog, formDialog } from "./dialog.js";
 import { single } from "./directory.js";
 import { button, denied, failure, h, notice, setText, tile, toast } from "./dom.js";
 import { findingsList } from "./findings.js";
-import { amount, compact, count, plural, shortTime } from "./format.js";
+import { amount, compact, count, shortTime } from "./format.js";
 import { healthFindings } from "./health.js";
-import { letterList, letterOf } from "./letters.js";
-import { actionPreview } from "./preview.js";
+import { letterList, letterOf, redriveDialog, waitingIn } from "./letters.js";
+import { deletionDialog } from "./preview.js";
 import { may, user } from "./session.js";
 import * as api from "./subscription_api.js";
-import { delayedCard, letterChooser } from "./single_messages.js";
+import { deadLetters, delayedCard, letterChooser, pathOf } from "./single_messages.js";
 import { attemptsCard, resultOf } from "./subscription_attempts.js";
-import { replayDialog, rotateDialog, settingsDialog, settingsList } from "./subscription_forms.js";
+import { endpointOf, replayDialog, rotateDialog, settingsDialog, settingsList } from "./subscription_forms.js";
 import { stateOf } from "./subscriptions.js";
 import { waitingKeysCard } from "./waiting_keys.js";
 
@@ -24,8 +24,7 @@ import { waitingKeysCard } from "./waiting_keys.js";
  */
 
 const LETTERS_SHOWN = 100;
-const LETTERS_REDRIVEN = 1000;
-/** Dead letters can be large, so they are read at this interval unless a record has just died. */
+/** Dead letters can be large, so they are read at this interval unless a record has just died, or this page has changed something. */
 const LETTERS_POLL_MS = 30_000;
 /** A letter is written a moment after its record counts as dead. */
 const LETTER_DELAY_MS = 5000;
@@ -48,31 +47,15 @@ function findingsOf({ paused_reason: reason, warning }, report) {
  */
 function lettersCard(name, signal, reload) {
   const list = letterList();
-  const chooser = letterChooser("subscriptions", name, () => {
-    readAt = -Infinity;
-    reload();
-  });
+  const chooser = letterChooser("subscriptions", name, reload);
   const heading = h("h2", {}, "Dead letters");
   const errors = h("div", {});
-  const sendBack = button("Redrive", { icon: "refresh", onclick: redrive });
+  const sendBack = button("Redrive", { icon: "refresh", onclick: () => redriveDialog("subscriptions", name, box, reload) });
   const notAllowed = denied("Reading them needs the read permission on the subscription's topics");
   const element = h("section", { class: "section", hidden: true },
     h("div", { class: "card-head wrap" }, heading, h("div", { class: "row" }, chooser.element, sendBack)), errors, list.element);
-  let [dead, diedAt, readAt, shown] = [0, -Infinity, -Infinity, ""];
-
-  function redrive() {
-    formDialog({
-      title: `Redrive the dead letters of ${name}?`,
-      intro: `Up to ${count(LETTERS_REDRIVEN)} records are appended to their original topics again. Other subscriptions, queues and groups skip them.`,
-      content: [],
-      action: "Redrive",
-      async submit() {
-        toast(`${plural(await api.redrive(name, LETTERS_REDRIVEN), "dead letter")} redriven.`);
-        readAt = -Infinity;
-        reload();
-      },
-    });
-  }
+  let [dead, diedAt, readAt, changes] = [0, -Infinity, -Infinity, 0];
+  let box = { waiting: /** @type {ReturnType<typeof letterOf>[]} */ ([]), more: false };
 
   /** @param {Subscription} subscription */
   async function update(subscription) {
@@ -87,19 +70,17 @@ function lettersCard(name, signal, reload) {
     }
     const now = performance.now();
     if (subscription.counts && subscription.counts.dead !== dead) [dead, diedAt] = [subscription.counts.dead, now];
-    if (now - readAt < LETTERS_POLL_MS && diedAt + LETTER_DELAY_MS < readAt) return;
-    readAt = now;
+    if (now - readAt < LETTERS_POLL_MS && diedAt + LETTER_DELAY_MS < readAt && changes === changeCount()) return;
+    [readAt, changes] = [now, changeCount()];
     try {
-      const records = await api.deadLetters(subscription, LETTERS_SHOWN, signal);
+      const { records, isFull } = await deadLetters(pathOf("subscriptions", name), { limit: LETTERS_SHOWN }, signal);
       // A later read has started, perhaps after a redrive.
       if (readAt !== now) return;
-      const offsets = records.map(({ partition, offset }) => `${partition}:${offset}`).join();
       const letters = records.map((record) => letterOf(record, new Map()));
-      // Open lines stay open while the letters are the same.
-      if (offsets !== shown) list.update({ letters });
+      box = { waiting: letters, more: isFull };
+      list.update({ letters });
       chooser.update({ topics: subscription.topics, letters, mayAlter: !subscription.redacted });
-      shown = offsets;
-      setText(heading, `Dead letters (${count(records.length)}${records.length === LETTERS_SHOWN ? "+" : ""})`);
+      setText(heading, `Dead letters (${waitingIn(box)})`);
       errors.replaceChildren();
       element.hidden = list.element.hidden = records.length === 0;
     } catch (error) {
@@ -108,11 +89,7 @@ function lettersCard(name, signal, reload) {
       element.hidden = dead === 0;
     }
   }
-  /** Makes the next update read the letters again. */
-  function expire() {
-    readAt = -Infinity;
-  }
-  return { element, update, expire };
+  return { element, update };
 }
 
 /**
@@ -133,13 +110,12 @@ export function subscription(root, signal, name) {
   const letters = lettersCard(name, signal, () => load());
   const keys = waitingKeysCard("subscriptions", name, signal);
   const later = delayedCard("subscriptions", name, signal, () => load());
-  const byKey = keySearch("subscriptions", name, signal, () => {
-    letters.expire();
-    load();
-  });
+  const byKey = keySearch("subscriptions", name, signal, () => load());
   const settings = h("div", {});
+  const endpoint = h("p", { class: "mono" });
 
-  const { pause, resume, action, outcome } = pageActions((route) => api[route](name), () => load());
+  const { action, outcome } = pageActions(() => load());
+  const pause = pauseButton(action, (route) => api[route](name));
   const retry = action("Retry now", "refresh", () => api.retry(name));
   const replay = button("Replay", { icon: "send", onclick: () => replayDialog(name, load) });
   const test = action("Send test", "send", async () => {
@@ -148,25 +124,29 @@ export function subscription(root, signal, name) {
     else outcome.replaceChildren(notice("error", "The test delivery failed", error));
   });
   const remove = () => deletionDialog({
-    noun: "subscription",
+    kind: "subscription",
     name,
     intro: "Deliveries stop, and the signing secret and the delivery state are deleted. The topics and the dead letters are kept.",
-    preview: actionPreview("delete", "subscription", name),
-    remove: (/** @type {object} */ query) => api.remove(name, query),
   });
 
+  function saved() {
+    // A failed test was about the former settings.
+    outcome.replaceChildren();
+    load();
+  }
+
   const rotate = button("Rotate secret", { icon: "key", onclick: () => rotateDialog(name, load) });
-  const change = button("Change", { icon: "edit", onclick: () => settingsDialog(current, load) });
+  const change = button("Change", { icon: "edit", onclick: () => settingsDialog(current, saved) });
   const deletion = button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this subscription", onclick: remove });
 
   function paint() {
+    setText(endpoint, endpointOf(current));
     // The node redacts a subscription for those who may not change it.
     test.hidden = rotate.hidden = change.hidden = current.redacted;
     const mayResend = !current.redacted && current.topics.every((topic) => may("read", "topic", topic));
     replay.hidden = !mayResend;
     retry.hidden = current.redacted || current.state === "paused" || !current.backlog;
-    pause.hidden = current.redacted || current.state === "paused";
-    resume.hidden = current.redacted || current.state !== "paused";
+    pause.update({ isPaused: current.state === "paused", mayChange: !current.redacted });
     deletion.hidden = !may("delete", "group", name) && (current.redacted || current.owner !== user()?.name);
     backlog.set(current.backlog === undefined ? "?" : amount(current.backlog), current.counts?.delayed ? `${count(current.counts.delayed)} of them due later` : "records to deliver");
     rate.set(compact(current.rate), "last 10 seconds");
@@ -187,13 +167,14 @@ export function subscription(root, signal, name) {
     noun: "subscription",
     name,
     stateOf,
-    buttons: [pause, resume, retry, replay, test, rotate, deletion],
+    buttons: [pause.element, retry, replay, test, rotate, deletion],
     body: h("div", {},
+      h("section", { class: "card endpoint", "aria-label": "Endpoint" }, endpoint, change),
       outcome, health.element,
       h("dl", { class: "tiles" }, [backlog, rate, failed, dead].map((one) => one.element)),
       lastErrorCard, keys.element, byKey.element, later.element, letters.element, attempts.element,
       h("section", { class: "card section" },
-        h("div", { class: "card-head" }, h("h2", {}, "Settings"), change),
+        h("div", { class: "card-head" }, h("h2", {}, "Settings")),
         settings)),
     async load(/** @type {Health | undefined} */ report) {
       current = await api.get(name, signal);

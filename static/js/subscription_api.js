@@ -1,8 +1,6 @@
 // The routes of push subscriptions.
 
-import { json, listed, redriveAt, request } from "./api.js";
-import { elements, members } from "./json.js";
-import { decode } from "./record.js";
+import { dryRun, json, listed } from "./api.js";
 
 /**
  * @typedef {{ timestamp: number, id: string, topic?: string, partition?: number, offset?: number, records: number,
@@ -28,14 +26,8 @@ export const list = async (signal) => /** @type {any} */ (await listed("subscrip
 /** @type {(name: string, signal: AbortSignal) => Promise<Subscription>} */
 export const get = async (name, signal) => (await json("GET", path(name), { signal })).body;
 
-/** @type {(name: string, settings: object) => Promise<Subscription>} Fails if it exists. Only this response has its secret. */
-export const create = async (name, settings) => (await json("PUT", path(name), { body: JSON.stringify(settings), headers: { "If-None-Match": "*" } })).body;
-
-/** @type {(name: string, settings: object, query: object) => Promise<Subscription>} */
-export const change = async (name, settings, query) => (await json("PUT", path(name), { query, body: JSON.stringify(settings) })).body;
-
-/** @type {(name: string, query: object) => Promise<unknown>} */
-export const remove = (name, query) => json("DELETE", path(name), { query });
+/** @type {(name: string, url: string) => Promise<boolean>} Whether this is the whole stored URL, which no description has. */
+export const hasUrl = async (name, url) => (await dryRun({ action: "compare", kind: "subscription", name, settings: { url } })).differs.length === 0;
 
 /** @type {(name: string) => Promise<Subscription>} */
 export const pause = (name) => send("POST", `${path(name)}/pause`);
@@ -60,18 +52,3 @@ export const attempts = async (name, query, signal) => (await json("GET", `${pat
 
 /** @type {(name: string, request: { overlap?: string, secret?: string }) => Promise<Subscription>} */
 export const rotateSecret = (name, wanted) => send("POST", `${path(name)}/rotate-secret`, wanted);
-
-/** @type {(name: string, max: number) => Promise<number>} */
-export const redrive = (name, max) => redriveAt(path(name), max);
-
-/**
- * The newest dead letters that have not been redriven, newest first.
- * @param {Subscription} subscription
- * @param {number} limit
- * @param {AbortSignal} signal
- */
-export async function deadLetters({ name, dead_letter: topic }, limit, signal) {
-  // JSON.parse would round the numbers in their values.
-  const response = await request("GET", `${path(name)}/dead-letters`, { query: { limit }, signal });
-  return elements(members(await response.text()).get("records") ?? "[]").map((raw) => ({ ...decode(raw), topic })).reverse();
-}

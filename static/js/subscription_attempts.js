@@ -3,6 +3,7 @@
 import { formDialog } from "./dialog.js";
 import { button, failure, h, notice, setText, table, toast } from "./dom.js";
 import { count, shortTime } from "./format.js";
+import { positionLink } from "./links.js";
 import { binaryKey } from "./record.js";
 import * as api from "./subscription_api.js";
 
@@ -14,6 +15,12 @@ const PAGE = 50;
 export const resultOf = (/** @type {Attempt} */ { error, status }) => error ?? `Accepted (${status})`;
 const keyOf = (/** @type {Attempt} */ { key = "–", key_base64: binary }) => (binary === undefined ? key : binaryKey(binary));
 const placeOf = (/** @type {Position} */ { topic = "(deleted)", partition, offset }) => `${topic}/${partition}:${offset}`;
+
+/** @param {Attempt} attempt Its record's page has the payload. */
+function messageOf(attempt) {
+  const { topic, partition = 0, offset, records } = attempt;
+  return h("span", {}, topic === undefined ? placeOf(attempt) : positionLink({ topic, partition, offset: String(offset) }), 1 < records && ` and ${count(records - 1)} more`);
+}
 
 /**
  * @param {string} name
@@ -49,7 +56,7 @@ export function attemptsCard(name, signal) {
   let [maySend, searches] = [false, 0];
   const list = table("Attempts, newest first", [
     { label: "Time", text: (/** @type {Attempt} */ one) => shortTime(one.timestamp) },
-    { label: "Record", align: "wrap", text: (/** @type {Attempt} */ one) => `${placeOf(one)}${one.records === 1 ? "" : ` and ${count(one.records - 1)} more`}` },
+    { label: "Message", align: "wrap", node: messageOf },
     { label: "Key", align: "wrap anywhere", text: keyOf },
     { label: "Attempt", align: "end", text: (/** @type {Attempt} */ one) => count(one.attempt) },
     { label: "Duration", align: "end", text: (/** @type {Attempt} */ one) => `${count(one.duration_ms)} ms` },

@@ -1,13 +1,15 @@
 // A push subscription's settings as a list, and the dialogs that create one, change it, replay it and rotate its secret.
 
+import { put } from "./api.js";
 import { FormError, formDialog } from "./dialog.js";
-import { button, copyText, field, h, toast } from "./dom.js";
+import { button, copyText, field, h, notice, toast } from "./dom.js";
 import { FAIRNESS_FIELDS, fairnessFacts } from "./fairness.js";
-import { count, exactSpan, parseSpan } from "./format.js";
-import { settingsPreview } from "./preview.js";
+import { count, exactSpan, plural, spanText } from "./format.js";
+import { editDialog } from "./preview.js";
 import { minute, textInput } from "./security.js";
 import { facts, readCount, settingsForm } from "./settings.js";
 import * as api from "./subscription_api.js";
+import { timeField } from "./time_field.js";
 
 /** @typedef {import("./subscription_api.js").Subscription} Subscription */
 
@@ -17,52 +19,51 @@ export const subscriptionHref = (name) => `#/subscriptions/${encodeURIComponent(
 /** @param {Subscription} subscription */
 export const endpointOf = ({ url, redacted }) => (redacted ? `${url} (path hidden)` : url);
 
-const readDuration = (/** @type {string} */ text) => `${parseSpan(text)}ms`;
 const limitText = (/** @type {number | undefined} */ ms) => (ms === undefined ? "never" : exactSpan(ms));
 const readList = (/** @type {string} */ text) => text.split(",").map((item) => item.trim()).filter((item) => item !== "");
 const EVENT_TYPE_FROM = "header:event-type";
 const NUMBER = { read: readCount, write: String, mode: "numeric" };
-const DURATION = { read: readDuration, write: exactSpan };
-const LIMIT = { read: (/** @type {string} */ text) => (/^never$/i.test(text) ? text : readDuration(text)), write: limitText };
+const DURATION = { read: spanText, write: exactSpan };
+const LIMIT = { read: (/** @type {string} */ text) => (/^never$/i.test(text) ? text : spanText(text)), write: limitText };
 
 /** @type {any[]} Fields of `settingsForm`. */
 const FIELDS = [
   {
-    name: "topics", label: "Topics", unset: "orders, payments", hint: "Missing topics are created.",
+    name: "topics", label: "Topics", initial: "orders, payments", hint: "Missing topics are created.",
     read: (/** @type {string} */ text) => text.split(/[\s,]+/).filter((name) => name !== ""),
     write: (/** @type {string[]} */ topics) => topics.join(", "),
   },
-  { name: "concurrency", label: "Concurrency", unset: "16", hint: "Maximum requests in flight.", ...NUMBER },
-  { name: "rate_limit", label: "Rate limit", unset: "0", hint: "Requests per second; 0 sets no limit.", ...NUMBER, advanced: true },
+  { name: "concurrency", label: "Concurrency", default: "16", hint: "Maximum requests in flight.", ...NUMBER },
+  { name: "rate_limit", label: "Rate limit", default: "0", hint: "Requests per second; 0 sets no limit.", ...NUMBER, advanced: true },
   ...FAIRNESS_FIELDS,
-  { name: "batch", label: "Records per request", unset: "1", hint: "With more than 1, every body is a JSON batch.", ...NUMBER, advanced: true },
-  { name: "timeout", label: "Timeout", unset: "30 s", hint: "How long the endpoint has to respond.", ...DURATION, advanced: true },
-  { name: "max_deliveries", label: "Maximum deliveries", unset: "10", hint: "After this many failed deliveries, a record is dead-lettered.", ...NUMBER, advanced: true },
+  { name: "batch", label: "Records per request", default: "1", hint: "With more than 1, every body is a JSON batch.", ...NUMBER, advanced: true },
+  { name: "timeout", label: "Timeout", default: "30 s", hint: "How long the endpoint has to respond.", ...DURATION, advanced: true },
+  { name: "max_deliveries", label: "Maximum deliveries", default: "10", hint: "After this many failed deliveries, a record is dead-lettered.", ...NUMBER, advanced: true },
   {
-    name: "give_up_after", label: "Give up after", unset: "never", advanced: true,
+    name: "give_up_after", label: "Give up after", default: "never", advanced: true,
     hint: "A record that is undelivered this long after it was due is dead-lettered, also during an outage. Such as 1 d, or “never”.",
     ...LIMIT,
   },
-  { name: "pause_after", label: "Pause after", unset: "never", hint: "The subscription pauses when its endpoint has been down for this long. Such as 3 d, or “never”.", ...LIMIT, advanced: true },
+  { name: "pause_after", label: "Pause after", default: "never", hint: "The subscription pauses when its endpoint has been down for this long. Such as 3 d, or “never”.", ...LIMIT, advanced: true },
   {
-    name: "stable_ids", label: "Stable ids", unset: "Default (yes)", options: { true: "Yes", false: "No" }, advanced: true,
+    name: "stable_ids", label: "Stable ids", initial: "Default (yes)", options: { true: "Yes", false: "No" }, advanced: true,
     hint: "A record keeps its webhook-id when it is replayed, resent or redriven, so the endpoint can skip it.",
     read: (/** @type {string} */ text) => text === "true",
     write: (/** @type {boolean | undefined} */ isOn) => String(isOn ?? false),
   },
-  { name: "backoff", label: "Retry backoff", unset: "1 s", hint: "Doubles with each failed delivery.", ...DURATION, advanced: true },
-  { name: "max_backoff", label: "Maximum backoff", unset: "10 m", hint: "The upper limit of the retry backoff.", ...DURATION, advanced: true },
+  { name: "backoff", label: "Retry backoff", default: "1 s", hint: "Doubles with each failed delivery.", ...DURATION, advanced: true },
+  { name: "max_backoff", label: "Maximum backoff", default: "10 m", hint: "The upper limit of the retry backoff.", ...DURATION, advanced: true },
 ];
-const SECRET_FIELD = { name: "secret", label: "Signing secret", unset: "generated", hint: "To use one that the endpoint already has, enter it with its whsec_ prefix." };
+const SECRET_FIELD = { name: "secret", label: "Signing secret", initial: "generated", hint: "To use one that the endpoint already has, enter it with its whsec_ prefix." };
 const START_FIELD = {
-  name: "start", label: "Start from", unset: "Not chosen", options: { latest: "New records only", earliest: "The oldest record" },
+  name: "start", label: "Start from", initial: "Not chosen", options: { latest: "New records only", earliest: "The oldest record" },
   hint: "Choose this if a topic that you add has records.", write: () => "",
 };
 const CREATION_FIELDS = [
   SECRET_FIELD,
   START_FIELD,
-  { name: "latest_per_key", label: "Records per key", unset: "Every record", options: { true: "Latest only" }, hint: "With “Latest only”, a newer record replaces an undelivered one, and a tombstone cancels it.", read: (/** @type {string} */ text) => text === "true" },
-  { name: "key_ordered", label: "Ordering", unset: "Unordered", options: { true: "FIFO per key" }, read: (/** @type {string} */ text) => text === "true" },
+  { name: "latest_per_key", label: "Records per key", initial: "Every record", options: { true: "Latest only" }, hint: "With “Latest only”, a newer record replaces an undelivered one, and a tombstone cancels it.", read: (/** @type {string} */ text) => text === "true" },
+  { name: "key_ordered", label: "Ordering", initial: "Unordered", options: { true: "FIFO per key" }, read: (/** @type {string} */ text) => text === "true" },
 ];
 
 /**
@@ -119,7 +120,7 @@ function readFilter(area) {
 /** @param {HTMLTextAreaElement} area */
 function readHeaders(area) {
   const headers = new Map();
-  for (const line of linesOf(area).filter((text) => text !== "(none)")) {
+  for (const line of linesOf(area).filter((text) => text !== "(none)" && text !== "{}")) {
     const [, name, value] = /^([^:\s]+)\s*:\s*(.*)$/.exec(line) ?? [];
     if (name === undefined) throw new FormError("Extra headers: write each as NAME: VALUE.", area);
     if (headers.has(name.toLowerCase())) throw new FormError(`Extra headers: ${name} is given twice.`, area);
@@ -145,15 +146,26 @@ function subscriptionForm(current) {
   const settings = current
     ? settingsForm({ ...current, timeout: current.timeout_ms, backoff: current.backoff_ms, max_backoff: current.max_backoff_ms, give_up_after: current.give_up_after_ms, pause_after: current.pause_after_ms }, [...FIELDS, START_FIELD])
     : settingsForm(null, [...FIELDS, ...CREATION_FIELDS]);
-  const more = settings.element.querySelector("details");
-  more.querySelector(".fields").append(
+  const headersHint = current?.header_count
+    ? "Leave this empty to keep the stored ones, or enter “(none)” to remove them. With a new URL, enter them again: they are never sent to another endpoint."
+    : "They are never shown again.";
+  const headersField = field("Extra headers", headers, `One per line. ${headersHint}`);
+  settings.element.querySelector("details .fields").append(
     field("Event type from", typeFrom, "Where a record has its type: header:NAME, or a JSON pointer such as /type."),
     field("Filter", filter, "One condition per line: key=KEY, header=NAME:VALUE, json=/POINTER:JSON or text=TEXT. Of the lines with any_header= or any_json=, one each must match."),
-    field("Extra headers", headers, `One per line; they are never shown again.${current?.header_count ? " Leave this empty to keep the stored ones, or enter “(none)” to remove them." : ""}`));
+    headersField);
+  const hiddenParts = notice("plain", "The URL has hidden parts",
+    "It has a user name, a password or a query, which is never shown. A URL that you enter replaces all of it, so include those.");
+  hiddenParts.hidden = true;
+  // A user who may not compare it gets the warning too.
+  if (current) api.hasUrl(current.name, current.url).catch(() => false).then((isWhole) => { hiddenParts.hidden = isWhole; });
   return {
     url,
     elements: [
       field("Endpoint URL", url, current ? "Leave this empty to keep it. Entering a URL makes you the owner." : "Each record is sent to it as a signed POST."),
+      hiddenParts,
+      // Stored headers belong to the URL, so their field moves up to it.
+      Boolean(current?.header_count) && headersField,
       field("Event types", types, "Such as invoice.paid, invoice.failed. Leave this empty for all types. A record must also pass the filter."),
       settings.element,
     ],
@@ -162,13 +174,8 @@ function subscriptionForm(current) {
       if (url.value.trim() !== "") patch.url = url.value.trim();
       if (types.value !== savedTypes) patch.event_types = readList(types.value);
       if (typeFrom.value !== savedTypeFrom) patch.event_type_from = typeFrom.value.trim() || EVENT_TYPE_FROM;
-      try {
-        if (filter.value !== savedFilter) patch.filter = readFilter(filter);
-        if (headers.value.trim() !== "") patch.headers = readHeaders(headers);
-      } catch (error) {
-        more.open = true;
-        throw error;
-      }
+      if (filter.value !== savedFilter) patch.filter = readFilter(filter);
+      if (headers.value.trim() !== "") patch.headers = readHeaders(headers);
       return patch;
     },
   };
@@ -201,12 +208,11 @@ export function createDialog() {
     action: "Create subscription",
     async submit() {
       const chosen = name.value.trim();
-      // Browsers remove "." and ".." from a path.
-      if (/^\.{0,2}$/.test(chosen)) throw new FormError("Give the subscription a name.", name);
+      if (chosen === "") throw new FormError("Give the subscription a name.", name);
       const patch = form.read();
       if (patch.url === undefined) throw new FormError("Enter the endpoint's URL.", form.url);
       if (patch.topics === undefined) throw new FormError("Enter at least one topic.", dialog.querySelector("[name=topics]"));
-      const created = await api.create(chosen, patch);
+      const created = await put({ kind: "subscription", name: chosen, isNew: true, settings: patch });
       dialog.close();
       location.hash = subscriptionHref(chosen);
       if (patch.secret === undefined) secretDialog(created);
@@ -221,18 +227,7 @@ export function createDialog() {
  */
 export function settingsDialog(subscription, done) {
   const form = subscriptionForm(subscription);
-  const preview = settingsPreview("subscription", subscription.name);
-  formDialog({
-    title: `Settings of ${subscription.name}`,
-    content: [form.elements, preview.element],
-    action: "Save",
-    async submit() {
-      const settings = form.read();
-      await preview.save(settings, (query) => api.change(subscription.name, settings, query));
-      toast("Settings saved.");
-      done();
-    },
-  });
+  editDialog({ kind: "subscription", name: subscription.name, content: form.elements, read: form.read, done });
 }
 
 /**
@@ -241,10 +236,9 @@ export function settingsDialog(subscription, done) {
  */
 export function rotateDialog(name, done) {
   const form = settingsForm(null, /** @type {any[]} */ ([
-    { name: "overlap", label: "Overlap", unset: "24 h", hint: "Enter 0 s if a secret has leaked. That also ends earlier overlaps.", read: readDuration },
+    { name: "overlap", label: "Overlap", default: "24 h", hint: "Enter 0 s if a secret has leaked. That also ends earlier overlaps.", read: spanText },
     SECRET_FIELD,
   ]));
-  form.element.querySelector("details").remove();
   const dialog = formDialog({
     title: `Rotate the secret of ${name}?`,
     intro: "During the overlap, deliveries are signed with both the current and the new secret. Give the endpoint the new one before it ends.",
@@ -267,17 +261,18 @@ export function rotateDialog(name, done) {
  * @param {() => void} done
  */
 export function replayDialog(name, done) {
-  const since = textInput("since", { required: true, placeholder: "-1h" });
+  const since = timeField("Since", "since");
   formDialog({
     title: `Replay ${name}?`,
     intro: "The endpoint gets all records since this time again, each with a new webhook-id unless the subscription has stable ids.",
-    content: field("Since", since, "Such as -1h, 2026-01-31, 2026-01-31T09:00:00Z or earliest."),
+    content: [since.element, h("p", { class: "hint" }, "Such as -1h, 2027-01-04 14:00, 2027-01-04 14:00 UTC or earliest.")],
     action: "Replay",
     async submit() {
-      await api.replay(name, since.value.trim());
-      toast("The records are sent again.");
+      const { state, backlog } = await api.replay(name, since.read());
+      const pending = backlog === undefined ? "The replay has begun" : `The backlog is now ${plural(backlog, "record")}`;
+      toast(`${pending}.${state === "paused" ? " Nothing is sent until you resume the subscription." : ""}`);
       done();
     },
   });
-  since.focus();
+  since.control.select();
 }

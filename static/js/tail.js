@@ -1,10 +1,11 @@
 // Watching messages as they arrive. The list is bounded, and a burst is drawn once per frame: what
-// does not fit into the list is never even decoded.
+// does not fit into the list is never even drawn.
 //
 // It polls instead of streaming: over HTTP/1.1 a browser has six connections for all tabs of a node,
 // and a stream would keep one. Polls also pass a proxy that buffers responses.
 
 import { records } from "./api.js";
+import { arrivals } from "./arrivals.js";
 import { button, failure, field, h, icon, setText } from "./dom.js";
 import { count, plural } from "./format.js";
 import { partitionChoice } from "./partition.js";
@@ -14,6 +15,9 @@ import { decode, decodeChoice, recordHead, recordLine } from "./record.js";
 const MOST = 500;
 const POLL_MS = 500;
 const RETRY_MS = 3000;
+const READ_TIMEOUT_MS = 30_000;
+/** A backlog comes partition by partition, so it is drawn once it is whole, or after this long. */
+const CATCH_UP_MS = 2000;
 const PAGE_RECORDS = 10_000;
 /** After a page of so many characters, more records probably wait. */
 const LARGE_PAGE = 100_000;
@@ -30,14 +34,15 @@ export function tail(root, signal, topic) {
   const clear = button("Clear", { icon: "clear", kind: "quiet" });
   const errors = h("div", {});
   const list = h("ol", { class: "records", "aria-label": "Messages as they arrive" });
-  const empty = h("p", { class: "records-empty" }, "Waiting for the next message. Produce one to see it here.");
+  const empty = h("p", { class: "records-empty" }, "Waiting for the next message. Publish one to see it here.");
   const scroller = h("div", { class: "tail-scroll", tabindex: "0", role: "region", "aria-label": "Live messages" }, empty, list);
 
   let reading = null;
   let live = false;
-  let waiting = [];
+  const waiting = arrivals(MOST);
   let arrived = 0;
-  let skipped = 0;
+  let missed = 0;
+  let behindSince = null;
   let paused = false;
   let frame = 0;
   let at = "latest";
@@ -49,12 +54,12 @@ export function tail(root, signal, topic) {
   }
 
   function paintCounts() {
-    setText(seen, `${count(arrived)} received${0 < skipped ? `, the last ${MOST} kept` : ""}`);
+    setText(seen, `${count(arrived)} received${MOST < arrived ? `, the last ${MOST} kept` : ""}${missed === 0 ? "" : `, ${count(missed)} deleted unread`}`);
   }
 
   function paintPause() {
-    pause.replaceChildren(icon(paused ? "play" : "pause"), h("span", {}, paused ? "Resume" : "Pause"));
-    if (paused) setStatus("paused", waiting.length === 0 ? "Paused" : `Paused, ${plural(waiting.length, "new message")}`);
+    if (pause.textContent !== (paused ? "Resume" : "Pause")) pause.replaceChildren(icon(paused ? "play" : "pause"), h("span", {}, paused ? "Resume" : "Pause"));
+    if (paused) setStatus("paused", waiting.size() === 0 ? "Paused" : `Paused, ${plural(waiting.size(), "new message")}`);
     else if (live) setStatus("live", "Live");
   }
 
@@ -65,15 +70,13 @@ export function tail(root, signal, topic) {
       paintPause();
       return;
     }
-    const fresh = waiting;
-    waiting = [];
-    if (fresh.length === 0) return;
+    const { marks, records: fresh } = waiting.take();
+    if (marks.length + fresh.length === 0) return;
     empty.hidden = true;
-    list.append(...fresh.map((raw) => recordLine({ ...decode(raw), topic: topic.name })));
-    while (MOST < list.childElementCount) {
-      list.firstElementChild.remove();
-      skipped += 1;
-    }
+    list.append(...marks.map((text) => h("li", { class: "tail-gap" }, text)), ...fresh.map((raw) => recordLine({ ...decode(raw), topic: topic.name })));
+    // The marks before a full list of records stay.
+    const [lines, gaps] = [list.getElementsByClassName("record"), list.getElementsByClassName("tail-gap")];
+    while (MOST < lines.length || MOST < gaps.length) list.firstElementChild.remove();
     if (follow.checked) scroller.scrollTop = scroller.scrollHeight;
   }
 
@@ -84,20 +87,28 @@ export function tail(root, signal, topic) {
   /** Reads one page, and returns the milliseconds until the next read. */
   async function read(query, stop) {
     try {
-      const page = await records(topic.name, partition.value(), { ...query, from: at }, stop);
+      const page = await records(topic.name, partition.value(), { ...query, from: at }, AbortSignal.any([stop, AbortSignal.timeout(READ_TIMEOUT_MS)]));
       if (stop.aborted) return 0;
       at = page.next;
       arrived += page.records.length;
-      waiting = waiting.concat(page.records);
-      skipped += waiting.splice(0, Math.max(0, waiting.length - MOST)).length;
+      missed += waiting.add(page);
       live = true;
       errors.replaceChildren();
       if (!paused) setStatus("live", "Live");
-      if (page.records.length !== 0) later();
-      return LARGE_PAGE < page.records.reduce((total, raw) => total + raw.length, 0) ? 0 : POLL_MS;
+      const isBehind = LARGE_PAGE < page.records.reduce((total, raw) => total + raw.length, 0);
+      behindSince ??= performance.now();
+      if (!isBehind || CATCH_UP_MS < performance.now() - behindSince) {
+        behindSince = null;
+        later();
+      }
+      return isBehind ? 0 : POLL_MS;
     } catch (error) {
       if (stop.aborted) return 0;
-      if (error.code === "offset_trimmed" || error.code === "log_truncated") at = "latest";
+      if (error.code === "log_truncated") {
+        at = "latest";
+        waiting.markTruncation();
+      }
+      later();
       live = false;
       // Each retry would be another denial in the audit log.
       denied = error.denied;
@@ -113,7 +124,7 @@ export function tail(root, signal, topic) {
     reading?.abort();
     reading = new AbortController();
     const stop = AbortSignal.any([signal, reading.signal]);
-    const query = { key: key.value, decode: decoding.control.checked, limit: PAGE_RECORDS };
+    const query = { key: key.value, decode: decoding.control.checked, limit: PAGE_RECORDS, trimmed: "skip" };
     at = from;
     live = false;
     if (!paused) setStatus("connecting", "Connecting");
@@ -131,9 +142,9 @@ export function tail(root, signal, topic) {
   });
   clear.addEventListener("click", () => {
     list.replaceChildren();
-    waiting = [];
+    waiting.take();
     arrived = 0;
-    skipped = 0;
+    missed = 0;
     empty.hidden = false;
     paintCounts();
     if (paused) paintPause();

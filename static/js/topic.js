@@ -1,27 +1,28 @@
 // One topic: its figures, and the tabs with messages, partitions, schema and settings.
 
+import { pageActions } from "./actions.js";
 import * as api from "./api.js";
 import { browserLinkDialog } from "./browser_link.js";
 import { compactionTab } from "./compaction.js";
 import { damageCard } from "./damage.js";
 import { messages } from "./messages.js";
-import { formDialog } from "./dialog.js";
-import { button, failure, h, iconButton, notice, pagedTable, painted, poll, setText, toast } from "./dom.js";
+import { button, failure, h, iconButton, markStale, notice, pagedTable, painted, poll, setText } from "./dom.js";
 import { encryptionOf } from "./encryption.js";
 import { bytes, compact, count, percent, plural, time } from "./format.js";
 import { transactionsSection } from "./kafka_transactions.js";
-import { SET_BY_KAFKA, mirrorNotice, mirrorOf } from "./mirror.js";
+import { SET_BY_KAFKA, mirrorOf, mirrorSection } from "./mirror.js";
 import { isDenied } from "./monitor.js";
 import { offloadButton } from "./object_store.js";
 import { leaderDialog, reassignDialog, replicaBadges } from "./placement.js";
-import { settingsPreview } from "./preview.js";
+import { deletionDialog, editDialog } from "./preview.js";
 import { recordPage } from "./record_page.js";
 import { isAdmin, may, user } from "./session.js";
 import { compacts, fieldsWithout, settingsForm, settingsList } from "./settings.js";
 import { consumersTab } from "./topic_consumers.js";
 import { schemaTab } from "./topic_schema.js";
-import { createDialog, deleteDialog, topicHref } from "./topics.js";
+import { createDialog, topicHref } from "./topics.js";
 import { traceTab } from "./trace.js";
+import { trimDialog } from "./trim.js";
 
 const TABS = [["messages", "Messages"], ["trace", "Trace"], ["partitions", "Partitions"], ["consumers", "Consumers"], ["schema", "Schema"], ["compaction", "Compaction"], ["settings", "Settings"]];
 
@@ -37,8 +38,11 @@ function partitionsTab(root, { name: topic, tiered }, nodes, encryption, reload)
   const action = (label, icon, dialog) => (row) => iconButton(`${label} of ${topic}/${row.partition}`, icon, {
     onclick: () => dialog(topic, current(row), nodes(), reload),
   });
-  const leader = action("Leader", "crown", leaderDialog);
-  const move = action("Replicas", "move", reassignDialog);
+  const trim = (row) => iconButton(`Trim ${topic}/${row.partition}`, "trash", { onclick: () => trimDialog(topic, current(row), reload) });
+  const actions = [
+    ...(1 < nodes().length && isAdmin() ? [action("Leader", "crown", leaderDialog), action("Replicas", "move", reassignDialog)] : []),
+    ...(may("alter", "topic", topic) ? [trim] : []),
+  ];
   const list = pagedTable("Partitions", [
     { label: "Partition", align: "main", sort: (p) => p.partition, text: (p) => String(p.partition) },
     { label: "State", sort: (p) => p.state, text: (p) => p.state },
@@ -56,7 +60,7 @@ function partitionsTab(root, { name: topic, tiered }, nodes, encryption, reload)
     ] : []),
     { label: "Saved", align: "end", text: (p) => percent(Math.max(0, p.unpacked_bytes - p.bytes), p.unpacked_bytes) },
     { label: "Encrypted", text: encryption.ofPartition },
-    ...(1 < nodes().length && isAdmin() ? [{ label: "Actions", align: "end", node: (row) => h("span", { class: "row tight nowrap" }, leader(row), move(row)) }] : []),
+    ...(actions.length === 0 ? [] : [{ label: "Actions", align: "end", node: (row) => h("span", { class: "row tight nowrap" }, actions.map((one) => one(row))) }]),
   ], (p) => p.partition);
   let rows = [];
   const damage = damageCard();
@@ -71,19 +75,8 @@ function partitionsTab(root, { name: topic, tiered }, nodes, encryption, reload)
 function settingsTab(root, topic, reload) {
   const edit = () => {
     const form = settingsForm(topic, fieldsWithout(topic.isMirror ? SET_BY_KAFKA : []));
-    const preview = settingsPreview("topic", topic.name);
-    formDialog({
-      title: `Settings of ${topic.name}`,
-      content: [form.element, preview.element],
-      action: "Save",
-      async submit() {
-        const patch = form.read();
-        if (Object.keys(patch).length === 0) return;
-        await preview.save(patch, (query) => api.changeTopic(topic.name, patch, query));
-        toast("Settings saved.");
-        reload();
-      },
-    });
+    const save = ({ name, settings }, query) => api.changeTopic(name, settings, query);
+    editDialog({ kind: "topic", name: topic.name, content: form.element, read: form.read, save, done: reload });
   };
   root.append(h("div", { class: "card" },
     h("div", { class: "card-head" }, h("h2", {}, "Settings"), may("alter", "topic", topic.name) && button("Change", { icon: "edit", onclick: edit })),
@@ -145,16 +138,16 @@ export async function topic(root, signal, name, tab, position = []) {
   const panel = h("div", {});
   const visible = () => sum(partitions, (p) => p.high_watermark - p.log_start);
   const transactions = transactionsSection(signal, name);
-  const offload = offloadButton(name, refresh);
+  const { action, outcome } = pageActions(refresh);
   head.append(h("div", { class: "row" },
     user() !== null && may("read", "topic", name) && button("Browser link", { icon: "key", title: "Copy a link that reads without a login", onclick: () => browserLinkDialog(name) }),
-    found.tiered && may("alter", "topic", name) && offload.control,
-    may("delete", "topic", name) && button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this topic", onclick: () => deleteDialog(name) })));
+    found.tiered && may("alter", "topic", name) && offloadButton(action, name),
+    may("delete", "topic", name) && button("Delete", { icon: "trash", kind: "quiet-danger", title: "Delete this topic", onclick: () => deletionDialog({ kind: "topic", name, intro: "The deletion cannot be undone." }) })));
   body.replaceChildren(
-    ...(found.isMirror ? [mirrorNotice(mirror)] : []),
+    ...(mirror ? [mirrorSection(mirror, signal)] : []),
     h("dl", { class: "figures" }, Object.values(figures).map((one) => one.element)),
     errors,
-    offload.errors,
+    outcome,
     transactions.element,
     h("nav", { class: "tabs", "aria-label": `Topic ${name}` }, TABS.filter(([id]) => id !== "compaction" || compacts(found)).map(([id, label]) =>
       h("a", { href: topicHref(name, id), "aria-current": id === tab ? "page" : undefined }, label))),
@@ -201,9 +194,11 @@ export async function topic(root, signal, name, tab, position = []) {
   async function refresh() {
     try {
       [partitions, nodes] = await Promise.all([api.partitions(name, signal), nodesFor(tab, signal), encryption.load(), transactions.load()]);
+      markStale(body, false);
       paint();
     } catch (error) {
       if (signal.aborted) return;
+      markStale(body, true);
       errors.replaceChildren(failure(error.code === "topic_not_found" ? "The topic has been deleted" : "The partitions could not be read", error));
     }
   }

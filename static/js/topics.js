@@ -1,11 +1,11 @@
-// The list of topics, and the dialogs that create and delete one.
+// The list of topics, and the dialog that creates one.
 
 import { linkSearch, param, setParams } from "./address.js";
 import * as api from "./api.js";
-import { FormError, deletionDialog, formDialog } from "./dialog.js";
-import { announce, button, curlHint, field, h, notice, noneVisible, painted, poll, setText, stateDot, table, toast } from "./dom.js";
+import { FormError, formDialog } from "./dialog.js";
+import { announce, button, curlHint, field, h, markStale, notice, noneVisible, painted, poll, setText, stateDot, table, toast } from "./dom.js";
 import { bytes, compact, count, plural } from "./format.js";
-import { actionPreview } from "./preview.js";
+import { recall, remember } from "./place.js";
 import { isAdmin, mayAny } from "./session.js";
 import { compacts, retention, settingsForm } from "./settings.js";
 
@@ -58,17 +58,6 @@ export function createDialog() {
   return dialog;
 }
 
-/** Asks, then deletes a topic. */
-export function deleteDialog(name) {
-  deletionDialog({
-    noun: "topic",
-    name,
-    intro: "The deletion cannot be undone.",
-    preview: actionPreview("delete", "topic", name),
-    remove: (query) => api.deleteTopic(name, query),
-  });
-}
-
 /** Fills the page with the list of topics. */
 export function topics(root, signal) {
   const search = h("input", { type: "search", placeholder: "Name contains…", "aria-label": "Show topics whose name contains", autocomplete: "off", spellcheck: "false" });
@@ -78,7 +67,7 @@ export function topics(root, signal) {
   const body = h("div", {}, notice("loading", "Loading topics"));
   const more = h("div", { class: "row center" });
   const previous = new Map();
-  let limit = PAGE;
+  let limit = recall("limit") ?? PAGE;
   let wanted = "";
 
   const rateOf = (row) => previous.get(row.id)?.rate ?? null;
@@ -128,7 +117,7 @@ export function topics(root, signal) {
     setText(summary, `${rest ? "The first " : ""}${plural(rows.length, "topic")}${hidden}`);
     more.replaceChildren();
     const cut = rest || limit < rows.length;
-    if (cut && limit < MOST) more.append(button("Show more", { onclick: () => { limit = Math.min(MOST, limit * 5); load(); } }));
+    if (cut && limit < MOST) more.append(button("Show more", { onclick: () => { limit = Math.min(MOST, limit * 5); remember("limit", limit); load(); } }));
     if (cut && limit === MOST) more.append(h("p", { class: "hint" }, "There are more topics. Search by name to find one."));
   }
 
@@ -152,11 +141,13 @@ export function topics(root, signal) {
       if (asked !== wanted) announce(plural(page.topics.length, "topic"));
       wanted = asked;
       errors.replaceChildren();
+      markStale(body, false);
       learnRates(page.topics);
       paint(page, unhealthy);
     } catch (error) {
       if (signal.aborted) return;
       errors.replaceChildren(notice("error", "The topics could not be read", error.message));
+      markStale(body, true);
       if (body.firstChild !== card) {
         body.replaceChildren();
         setText(summary, "");

@@ -10,6 +10,7 @@ import { elements, members } from "./json.js";
 import { jobHref, mayOpenJobs } from "./links.js";
 import { decode, recordLine } from "./record.js";
 import { may } from "./session.js";
+import { messageState } from "./states.js";
 import { resendDialog } from "./subscription_attempts.js";
 
 /**
@@ -19,36 +20,12 @@ import { resendDialog } from "./subscription_attempts.js";
  * @typedef {{ since?: number, attempts_since?: number, unsearched: Unsearched[] }} Search
  */
 
-/** @type {Record<string, [label: string, colour: string]>} */
-const STATES = {
-  not_reached: ["Not reached yet", "unknown"],
-  excluded: ["Excluded", "unknown"],
-  delayed: ["Delayed", "unknown"],
-  in_flight: ["In flight", "degraded"],
-  retrying: ["Retrying", "degraded"],
-  done: ["Done", "ready"],
-  replaced: ["Replaced", "unknown"],
-  cancelled: ["Cancelled", "unknown"],
-  dead: ["Dead", "down"],
-  expired: ["Expired", "down"],
-  skipped: ["Skipped", "unknown"],
-  unknown: ["Unknown", "unknown"],
-};
 /** @type {Record<string, string>} */
 const KINDS = { group: "Consumer group", queue: "Queue", subscription: "Subscription" };
 /** The most partitions for which a search can be continued with a button. */
 const CONTINUATIONS = 5;
 /** The states in which a subscription can send a record again. */
 const FINISHED = ["done", "dead"];
-
-/**
- * A message's state for `stateDot`.
- * @param {string} state
- */
-export function messageState(state) {
-  const [text, colour] = STATES[state] ?? STATES.unknown;
-  return { state: colour, text };
-}
 
 /** @param {Consumer} consumer */
 function stateOf({ state, limit }) {

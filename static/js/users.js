@@ -1,11 +1,11 @@
 // The list of users, and the dialogs that create, change and delete one.
 
 import * as api from "./api.js";
-import { FormError, deletionDialog, formDialog } from "./dialog.js";
+import { FormError, formDialog } from "./dialog.js";
 import { field, h, iconButton, toast } from "./dom.js";
 import { bytes, count, exactBytes, parseSize } from "./format.js";
 import { passwordFields } from "./password.js";
-import { actionPreview } from "./preview.js";
+import { deletionDialog } from "./preview.js";
 import { ROLES, checkboxes, minute, securityPage, textInput } from "./security.js";
 import { user as currentUser } from "./session.js";
 
@@ -63,14 +63,7 @@ function createDialog(done) {
     async submit() {
       const chosen = name.value.trim();
       if (chosen === "") throw new FormError("Give the user a name.", name);
-      // The browser would resolve these as steps of the path.
-      if (chosen === "." || chosen === "..") throw new FormError(`“${chosen}” cannot be a name.`, name);
-      const patch = { password: password.read(), roles: roles.read(), limits: limits.read() };
-      // The same request changes an existing user.
-      /** @type {User[]} */
-      const known = await api.users();
-      if (known.some((other) => other.name === chosen)) throw new FormError(`User ${chosen} exists already.`, name);
-      await api.putUser(chosen, patch);
+      await api.put({ kind: "user", name: chosen, isNew: true, settings: { password: password.read(), roles: roles.read(), limits: limits.read() } });
       toast(`User ${chosen} created.`);
       done();
     },
@@ -90,7 +83,7 @@ function editDialog(user, done) {
     content: [...roles.elements, limits.element],
     action: "Save",
     async submit() {
-      await api.putUser(user.name, { roles: roles.read(), limits: limits.read() });
+      await api.put({ kind: "user", name: user.name, settings: { roles: roles.read(), limits: limits.read() } });
       toast(`User ${user.name} saved.`);
       done();
     },
@@ -110,7 +103,7 @@ function passwordDialog(name, done) {
     content: password.element,
     action: "Save",
     async submit() {
-      await api.putUser(name, { password: password.read() });
+      await api.put({ kind: "user", name, settings: { password: password.read() } });
       toast(`Password of ${name} set.`);
       done();
     },
@@ -124,12 +117,11 @@ function passwordDialog(name, done) {
  */
 function deleteDialog(name, done) {
   deletionDialog({
-    noun: "user",
+    kind: "user",
     name,
     intro: `This deletes ${name === currentUser()?.name ? "your own user" : "the user"} with all sessions, API keys and ACLs. It cannot be undone.`,
-    preview: actionPreview("delete", "user", name),
-    async remove(/** @type {object} */ query) {
-      await api.deleteUser(name, query);
+    async remove(step, query) {
+      await api.remove(step, query);
       done();
     },
   });

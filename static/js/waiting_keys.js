@@ -8,6 +8,7 @@ import { keyLink, traceHref } from "./links.js";
 import { binaryKey } from "./record.js";
 import { may } from "./session.js";
 import { pathOf } from "./single_messages.js";
+import { messageState } from "./states.js";
 
 /** @typedef {{ key?: string, key_base64?: string, waiting: number, in_flight: number, limit?: string }} KeyBacklog */
 
@@ -34,8 +35,8 @@ export function waitingKeysCard(kind, name, signal) {
   let [wanted, readAt, isReading, isPaused] = ["", -Infinity, false, false];
   const list = table("Waiting keys", [
     { label: "Key", align: "main", node: keyOf },
-    { label: "Waiting", align: "end", text: (/** @type {KeyBacklog} */ row) => count(row.waiting) },
-    { label: "In flight", align: "end", text: (/** @type {KeyBacklog} */ row) => count(row.in_flight) },
+    { label: messageState("ready").text, align: "end", text: (/** @type {KeyBacklog} */ row) => count(row.waiting) },
+    { label: messageState("in_flight").text, align: "end", text: (/** @type {KeyBacklog} */ row) => count(row.in_flight) },
     { label: "Held back by", text: reasonOf },
   ], ({ rank, key, key_base64: binary, topics }) => JSON.stringify([rank, key, binary, topics]));
   const card = h("div", { class: "card flush" }, list.element);

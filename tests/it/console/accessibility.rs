@@ -61,7 +61,7 @@ async fn check_all_pages(width: u32, height: u32, theme: &str) {
 
     site.visit(&browser, "topics/orders", ".record").await;
     browser.click(".record-line", None).await;
-    browser.click(".toolbar button", Some("Produce")).await;
+    browser.click(".toolbar button", Some("Publish")).await;
     check(&browser, width, "a record and the produce form").await;
     browser.click(".record-actions button", None).await;
     browser.find("dialog", None).await;

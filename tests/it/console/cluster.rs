@@ -64,7 +64,18 @@ async fn the_cluster_page_says_how_each_node_is_and_what_is_wrong_in_words() {
     shows(&browser, "td[data-label='Gossip reaches']", &["All"; 3]).await;
     says(&browser, "#memory td", "requests").await;
 
+    // With three replicas, those of a drained node have nowhere to go.
+    browser.click("td a", Some("two")).await;
+    browser.click(".page-head button", Some("Drain")).await;
+    browser.find("dialog .loss", None).await;
+    browser.click("dialog [type=submit]", None).await;
+    says(&browser, "dialog .notice p", "Nothing has been changed yet").await;
+    browser.run("history.back()").await;
+    shows(&browser, "dialog", &[]).await;
+    shows(&browser, &state, &["Active"; 3]).await;
+
     cluster.nodes[2].kill();
+    browser.find("#status-text", Some("Degraded")).await;
     says(
         &browser,
         ".finding p",
@@ -104,6 +115,14 @@ async fn the_cluster_page_says_how_each_node_is_and_what_is_wrong_in_words() {
     shows(&browser, "td .state", &["6 under-replicated"]).await;
     shows(&browser, "td[data-label=Replication]", &["3"]).await;
     assert_eq!(browser.troubles().await, [""; 0]);
+
+    // Without a controller, the metadata still has the second dead node in sync.
+    browser.click("nav a", Some("Cluster")).await;
+    cluster.nodes[1].kill();
+    tiles(&browser, &["In-sync replicas ?"]).await;
+    says(&browser, "td[data-label='In sync']", "? of ").await;
+    browser.find("#status-text", Some("Critical")).await;
+    browser.find("#banner[data-state=down]", None).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -30,7 +30,7 @@ async fn a_topic_is_compacted_and_a_key_is_looked_up_and_deleted_in_the_console(
     browser.click("main button", Some("Change")).await;
     browser.click("dialog option[value=compact]", None).await;
     browser.click("dialog [type=submit]", None).await;
-    says(&browser, "dialog .notice-title", "Please check the form").await;
+    says(&browser, "dialog .notice-title", "Nothing has been changed").await;
     browser.click("dialog [name=consent]", None).await;
     browser.click("dialog [type=submit]", None).await;
 
@@ -48,7 +48,7 @@ async fn a_topic_is_compacted_and_a_key_is_looked_up_and_deleted_in_the_console(
 
     browser.click(".tabs a", Some("Messages")).await;
     browser.find(".record-value", Some("new")).await;
-    browser.click(".toolbar button", Some("Produce")).await;
+    browser.click(".toolbar button", Some("Publish")).await;
     browser.type_into(".produce-form [name=key]", KEY).await;
     browser
         .click(".produce-form option[value=tombstone]", None)

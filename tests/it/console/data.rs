@@ -147,6 +147,8 @@ async fn the_overview_counts_what_the_node_counts() {
     drop(node);
     browser.find("#status-text", Some("Offline")).await;
     browser.find("#banner[data-state=down]", None).await;
+    tiles(&browser, &["Health Unknown"]).await;
+    browser.find(".stale .tiles", None).await;
 }
 
 /// Forwards what is below `/ops/mq` to `node` without that prefix, and keeps the `Host` header.

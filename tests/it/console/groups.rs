@@ -4,6 +4,7 @@ use pilgrimage::types::GroupName;
 use serde_json::{Value, json};
 
 use crate::console::cluster::{nameless, says, shows};
+use crate::console::data::tiles;
 use crate::console::{produce, put, records};
 use crate::consumers::health::wait_for_health;
 use crate::support::caller::Caller;
@@ -135,9 +136,8 @@ async fn a_group_says_what_holds_it_up_and_goes_on_after_a_preview() {
     browser
         .click("dialog button[type=submit]", Some("Skip record"))
         .await;
-    browser
-        .find("dialog [role=status]", Some("The group skips 1 record."))
-        .await;
+    let skip = "This skips records, and continues at offset 4 (1 record).";
+    shows(&browser, "dialog .loss", &[skip]).await;
     shows(&browser, "dialog td", &["orders/1", "3", "4", "1 skipped"]).await;
     assert_eq!(committed(&node, "billing").await, [Some(10), Some(3)]);
     let set = Some("Set offsets");
@@ -148,8 +148,8 @@ async fn a_group_says_what_holds_it_up_and_goes_on_after_a_preview() {
 
     // All of it again, looked at and left alone.
     browser.click(".page-head button", set).await;
-    let again = "The group reads 14 records again.";
-    browser.find("dialog [role=status]", Some(again)).await;
+    let again = "This repeats records (14 records).";
+    shows(&browser, "dialog .loss", &[again]).await;
     browser.click("dialog button", Some("Cancel")).await;
     assert_eq!(committed(&node, "billing").await, [Some(10), Some(4)]);
     assert_eq!(browser.troubles().await, [""; 0]);
@@ -200,7 +200,7 @@ async fn dead_letters_tell_why_and_are_sent_back_after_a_preview() {
     shows(&browser, "td[data-label='Dead letters']", &["2"]).await;
     browser.click("nav a", Some("Queues")).await;
     says(&browser, "td .state", "Dead letters for ").await;
-    shows(&browser, "td[data-label='In flight']", &["1"]).await;
+    shows(&browser, "td[data-label=Running]", &["1"]).await;
     browser.click("td a", Some("emails")).await;
     says(
         &browser,
@@ -267,6 +267,38 @@ async fn dead_letters_tell_why_and_are_sent_back_after_a_preview() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn older_dead_letters_are_counted_and_redriven_once_the_newest_are_discarded() {
+    let (node, browser) = (Node::start().await, Browser::start().await);
+    put(&node, "emails", json!({})).await;
+    produce(&node, "emails", json!(vec![json!({"value": 1}); 150])).await;
+    let taken = take(&node, "emails", 150).await.into_iter().enumerate();
+    let reject = |(n, token)| json!({"token": token, "reason": format!("no user {n}")});
+    let verdicts = json!({"reject": Value::from_iter(taken.map(reject))});
+    post(&node, "queues/emails/acknowledge", verdicts).await;
+    let page = format!("{}/#/queues/emails", node.url());
+    browser.open(&page).await;
+    tiles(&browser, &["Dead letters 100+"]).await;
+    shows(&browser, "td[data-label=Reason]", &["no user #"]).await;
+
+    wait_until("all letters", || async {
+        let queue = node.client().queue(&name("emails")).await.unwrap();
+        queue.counts.dead == 150
+    })
+    .await;
+    let newest = (50..150).map(|n| json!({"partition": 0, "offset": n}));
+    let chosen = json!({"letters": Value::from_iter(newest)});
+    post(&node, "queues/emails/dead-letters/discard", chosen).await;
+    browser.reopen().await;
+    tiles(&browser, &["Dead letters 50"]).await;
+
+    browser.click(".card-head button", Some("Redrive")).await;
+    browser.click("dialog button[type=submit]", None).await;
+    says(&browser, ".toast", "50 dead letters redriven.").await;
+    tiles(&browser, &["Waiting 50", "Dead letters 0"]).await;
+    assert_eq!(browser.troubles().await, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_queue_is_made_changed_set_back_and_deleted_in_the_console() {
     let node = Node::start().await;
     let browser = Browser::start().await;
@@ -311,10 +343,10 @@ async fn a_queue_is_made_changed_set_back_and_deleted_in_the_console() {
     browser
         .click("button[aria-label='Set the offset in orders/1']", None)
         .await;
-    let again = "The queue delivers 10 messages again.";
-    browser.find("dialog [role=status]", Some(again)).await;
+    let again = "This repeats records (10 records).";
+    shows(&browser, "dialog .loss", &[again]).await;
     browser.click("dialog button[type=submit]", None).await;
-    shows(&browser, "td[data-label=Ready]", &["0", "10"]).await;
+    shows(&browser, "td[data-label=Waiting]", &["0", "10"]).await;
 
     assert_eq!(browser.troubles().await, [""; 0]);
     browser.click(".page-head button", Some("Delete")).await;

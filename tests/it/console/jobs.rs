@@ -69,6 +69,11 @@ async fn a_job_is_followed_through_two_attempts_and_another_is_cancelled() {
     browser.click(".jobs button", Some("Next")).await;
     let cells = ["ai/0:0", KEY, "Retrying", "1", PAYLOADS[2]];
     shows(&browser, CELLS, &cells).await;
+    // Back returns to the same page of the list.
+    browser.click(".jobs .position", None).await;
+    shows(&browser, STATE, &["Retrying"]).await;
+    browser.run("history.back()").await;
+    shows(&browser, CELLS, &cells).await;
     browser.click(".jobs button", Some("Previous")).await;
     browser.click(".jobs .position", Some("ai/0:25")).await;
     shows(&browser, STATE, &["Running"]).await;

@@ -115,6 +115,16 @@ async fn a_topic_with_a_thousand_partitions_opens_with_its_newest_records() {
     browser.click(".tabs a", Some("Partitions")).await;
     browser.click("th button", Some("High watermark")).await;
     starts_with(&browser, "td", "999").await;
+
+    // Back returns to the same rows, as far down as they were.
+    browser.click("main button", Some("Next")).await;
+    let top = browser.until("return scrollY").await;
+    browser.run("location.hash = '#/queues'").await;
+    browser.find("h1", Some("Queues")).await;
+    browser.run("history.back()").await;
+    browser.find(".hint", Some("101 to 200 of 1,000")).await;
+    let is_back = format!("return Math.abs(scrollY - {top}) < 50");
+    browser.until(&is_back).await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }
 

@@ -3,6 +3,7 @@
 mod accessibility;
 mod auth;
 mod autoscaler;
+mod changes;
 pub mod cluster;
 mod compaction;
 mod data;
@@ -10,10 +11,13 @@ mod fairness;
 mod groups;
 mod jobs;
 mod kafka;
+mod link;
 mod lists;
 mod mirrors;
 mod object_store;
 mod proxy;
+mod reading;
+mod repeats;
 mod republish;
 mod schemas;
 mod sign_on;
@@ -112,7 +116,7 @@ async fn a_topic_is_created_written_and_watched_in_the_console() {
 
     browser.click("button.segment", Some("Live tail")).await;
     browser.find(".tail-status", Some("Live")).await;
-    browser.click(".toolbar button", Some("Produce")).await;
+    browser.click(".toolbar button", Some("Publish")).await;
     browser
         .type_into(".produce-form input[name=key]", "customer-7")
         .await;
@@ -557,10 +561,8 @@ async fn messages_are_read_from_wherever_they_are_asked_for() {
     // The form takes the reader's own time zone.
     browser
         .run(
-            "const two = (n) => String(n).padStart(2, '0');
-             const at = new Date(1800000000000 + 50 * 60000);
-             document.querySelector('input[name=time]').value =
-                 `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())}T${two(at.getHours())}:${two(at.getMinutes())}:00`",
+            "const at = new Date(1800000000000 + 50 * 60000);
+             document.querySelector('input[name=time]').value = at.toLocaleString('sv')",
         )
         .await;
     browser.click("button", Some("Read")).await;

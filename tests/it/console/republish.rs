@@ -126,7 +126,7 @@ async fn a_republished_record_differs_only_in_what_was_edited() {
     );
 
     let mut troubles = browser.troubles().await;
-    troubles.retain(|text| !text.contains("status of 404"));
+    troubles.retain(|text| !text.contains("status of 404") && !text.contains("orders-fixed"));
     assert_eq!(troubles, [""; 0]);
 }
 

@@ -101,7 +101,7 @@ async fn a_topic_is_bound_and_its_records_are_encoded_and_decoded_in_the_console
         .await;
     browser.click("button.segment", Some("Live tail")).await;
     browser.find(".tail-status", Some("Live")).await;
-    browser.click(".toolbar button", Some("Produce")).await;
+    browser.click(".toolbar button", Some("Publish")).await;
     browser
         .click(".produce-form option[value=encoded]", None)
         .await;

@@ -111,6 +111,7 @@ async fn a_subscription_is_managed_in_the_console_and_its_records_stay_text() {
 
     browser.click("[name=attempts] [value=failed]", None).await;
     shows(&browser, ".attempts td.main", &[ERROR]).await;
+    shows(&browser, ".attempts a.position", &["orders/0:0"]).await;
     press("Send again").await;
     confirm("Send again").await;
     assert_eq!(endpoint.request(5).await.text(), MARKUP);
@@ -141,7 +142,7 @@ async fn a_subscription_is_managed_in_the_console_and_its_records_stay_text() {
     says(
         &browser,
         ".preview p",
-        "The change of filter drops conditions",
+        "The change of “Filter” drops conditions",
     )
     .await;
     let kept = client.subscription(&name).await.unwrap().filter.key;

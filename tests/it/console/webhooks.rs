@@ -39,6 +39,9 @@ async fn an_event_is_followed_from_its_source_to_its_customer() {
     press("Change").await;
     fill(&browser, "key_from", "/customer").await;
     fill(&browser, "id_from", "body").await;
+    // Events with the same body are no longer stored, which needs consent.
+    browser.click("dialog [type=submit]", None).await;
+    browser.click("dialog [name=consent]", None).await;
     submit().await;
     for (token, status) in [(TOKEN, 200), ("wrong", 401)] {
         let event = json!({"type": "paid", "customer": PAYLOADS[1]});
@@ -91,7 +94,7 @@ async fn an_event_is_followed_from_its_source_to_its_customer() {
     fill(&browser, "confirm", "billing").await;
     submit().await;
     says(&browser, ".notice-title", "No sources yet").await;
-    // The form checks that the name is free.
+    // The page polls the source until its deletion is confirmed.
     let mut troubles = browser.troubles().await;
     troubles.retain(|it| !(it.contains("/v1/sources/billing") && it.contains("404")));
     assert_eq!(troubles, [""; 0]);

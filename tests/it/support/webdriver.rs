@@ -276,12 +276,34 @@ impl Browser {
         )
     }
 
+    /// Like `find`, but also waits until a button takes clicks again after its action, and a preview has loaded.
+    async fn find_operable(&self, selector: &str, text: Option<&str>) -> Element {
+        let selector =
+            format!("body:not(:has([aria-busy=true])) :is({selector}):not([aria-disabled=true])");
+        self.find(&selector, text).await
+    }
+
+    /// Sends the second click of a double click.
+    pub(crate) async fn click_again(&self, selector: &str, text: Option<&str>) {
+        let Element(id) = self.find_operable(selector, text).await;
+        let script = "arguments[0].scrollIntoView({ block: 'center' });
+            const { x, y, width, height } = arguments[0].getBoundingClientRect();
+            return [x + width / 2, y + height / 2]";
+        let request = json!({ "script": script, "args": [{ ELEMENT: id }] });
+        let at = self.ask("/execute/sync", request).await;
+        for kind in ["mousePressed", "mouseReleased"] {
+            let event =
+                json!({ "type": kind, "x": at[0], "y": at[1], "button": "left", "clickCount": 2 });
+            self.devtools("Input.dispatchMouseEvent", event).await;
+        }
+    }
+
     /// Clicks as a person does: the element must be visible and nothing may lie over it.
     pub(crate) async fn click(&self, selector: &str, text: Option<&str>) {
         // A list that is redrawn between the two commands takes its elements away: look again.
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let Element(id) = self.find(selector, text).await;
+            let Element(id) = self.find_operable(selector, text).await;
             match self
                 .try_ask(&format!("/element/{id}/click"), json!({}))
                 .await
@@ -302,7 +324,7 @@ impl Browser {
 
     /// Types into a field, key by key.
     pub(crate) async fn type_into(&self, selector: &str, text: &str) {
-        let Element(id) = self.find(selector, None).await;
+        let Element(id) = self.find_operable(selector, None).await;
         self.ask(&format!("/element/{id}/value"), json!({ "text": text }))
             .await;
     }
