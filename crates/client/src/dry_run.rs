@@ -3,7 +3,7 @@
 use reqwest::Method;
 
 use super::{Client, ClientError};
-use pilgrimage_api::v1::{DryRun, DryRunResult};
+use pilgrimage_api::v1::{ComparisonResults, Comparisons, DryRun, DryRunResult};
 
 impl Client {
     /// A client for the one change whose dry run has returned this `preview`. The node refuses the change with
@@ -24,5 +24,19 @@ impl Client {
     pub async fn dry_run(&self, dry_run: &DryRun) -> Result<DryRunResult, ClientError> {
         let call = self.request(Method::POST, "/v1/dry-run").repeatable(true);
         call.with(|request| request.json(dry_run)).json().await
+    }
+
+    /// Compares the values of several objects with the stored ones, in one request.
+    ///
+    /// # Errors
+    /// `forbidden` unless the caller may make every comparison; any [`ClientError`].
+    pub async fn compare_objects(
+        &self,
+        all: &Comparisons,
+    ) -> Result<ComparisonResults, ClientError> {
+        let call = self
+            .request(Method::POST, "/v1/dry-run/compare")
+            .repeatable(true);
+        call.with(|request| request.json(all)).json().await
     }
 }

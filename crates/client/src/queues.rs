@@ -142,9 +142,21 @@ impl Client {
     /// # Errors
     /// Any [`ClientError`].
     pub async fn queues(&self) -> Result<QueueList, ClientError> {
-        let mut all: QueueList = self.page("/v1/queues", None).await?;
+        self.queue_pages("/v1/queues").await
+    }
+
+    /// As [`queues`](Self::queues), with the `details` of each.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn queues_with_details(&self) -> Result<QueueList, ClientError> {
+        self.queue_pages("/v1/queues?details=true").await
+    }
+
+    async fn queue_pages(&self, path: &str) -> Result<QueueList, ClientError> {
+        let mut all: QueueList = self.page(path, None).await?;
         while let Some(token) = all.next_page_token {
-            let page: QueueList = self.page("/v1/queues", Some(token)).await?;
+            let page: QueueList = self.page(path, Some(token)).await?;
             all.queues.extend(page.queues);
             all.missing = all.missing.or(page.missing);
             all.next_page_token = page.next_page_token;

@@ -104,6 +104,21 @@ impl Client {
         Ok(all)
     }
 
+    /// All topics, with their `details`.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn topics_with_details(&self) -> Result<Vec<TopicSummary>, ClientError> {
+        const PATH: &str = "/v1/topics?details=true";
+        let mut all: TopicList = self.page(PATH, None).await?;
+        while let Some(token) = all.next_page_token {
+            let page: TopicList = self.page(PATH, Some(token)).await?;
+            all.topics.extend(page.topics);
+            all.next_page_token = page.next_page_token;
+        }
+        Ok(all.topics)
+    }
+
     /// Changes what `patch` names. All settings change, or none.
     ///
     /// # Errors

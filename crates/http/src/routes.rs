@@ -263,6 +263,7 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
         .on(on(Alter, On::Topic), routes!(mirrors::move_mirror_group))
         .on(on(Alter, On::Topic), routes!(mirrors::move_mirror))
         .on(on(Describe, On::Any), routes!(dry_run::try_change))
+        .on(on(Describe, On::Any), routes!(dry_run::compare_objects))
         .on(on(Describe, On::Any), routes!(impact::find_impact))
         .on_list(on(Describe, On::Node), routes!(cluster::get_cluster))
         .on_list(

@@ -6,9 +6,12 @@ use hyper::HeaderMap;
 use serde::Serialize;
 
 use super::Decoded;
-use pilgrimage_api::v1::HEADER_VALUES;
+use pilgrimage_api::v1::{HEADER_VALUES, RAW_VALUES};
 use pilgrimage_core::record::{Format, RecordRef, StoredRecord};
 use pilgrimage_core::types::{Offset, Partition, Timestamp};
+
+/// For a shorter value, base64 costs a client less than a part of its own.
+const RAW_BYTES_MIN: usize = 1024;
 
 /// Writes `value`, which cannot fail to be JSON (numbers, texts).
 pub fn put<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
@@ -35,6 +38,8 @@ pub enum Layout {
     Exact,
     /// As `OneLine`, with the `format` and `value_verbatim` from which a write restores a JSON value.
     ExactLine,
+    /// As `Exact`, with large binary values as raw bytes: see [`RAW_VALUES`].
+    RawValues,
 }
 
 impl Layout {
@@ -49,8 +54,16 @@ impl Layout {
     /// The counterpart of a page's layout in NDJSON.
     pub fn in_lines(self) -> Self {
         match self {
-            Self::Exact | Self::ExactLine => Self::ExactLine,
+            Self::Exact | Self::ExactLine | Self::RawValues => Self::ExactLine,
             Self::Verbatim | Self::OneLine => Self::OneLine,
+        }
+    }
+
+    /// The content type of a page.
+    pub fn media_type(self) -> &'static str {
+        match self {
+            Self::RawValues => RAW_VALUES,
+            _ => "application/json",
         }
     }
 }
@@ -178,7 +191,7 @@ fn put_value(out: &mut Vec<u8>, record: &Shown<'_>, layout: Layout) {
                     }
                 }
             }
-            if layout == Layout::Exact && is_ambiguous(value) {
+            if matches!(layout, Layout::Exact | Layout::RawValues) && is_ambiguous(value) {
                 put_value_base64(out, value);
             }
             if layout == Layout::ExactLine {
@@ -188,6 +201,13 @@ fn put_value(out: &mut Vec<u8>, record: &Shown<'_>, layout: Layout) {
         (Format::Text, Ok(text)) => {
             out.extend_from_slice(b",\"value\":");
             put(out, text);
+        }
+        _ if layout == Layout::RawValues && RAW_BYTES_MIN <= value.len() => {
+            out.extend_from_slice(b",\"value_base64\":\0");
+            out.extend_from_slice(&(value.len() as u32).to_le_bytes());
+            // The rest of the record and of the page then fits without another copy.
+            out.reserve(value.len() + RAW_BYTES_MIN);
+            out.extend_from_slice(value);
         }
         (Format::Binary, _) | (_, Err(_)) => put_value_base64(out, value),
     }

@@ -666,6 +666,7 @@ export type UncleanElection = "manual" | "balanced" | "aggressive";
 
 export type TopicSummary = Topic & {
   bytes: number;
+  details?: TopicDetails | null;
   records: number;
   unknown_partitions?: number;
 };
@@ -827,6 +828,11 @@ export type MissedTimes = "latest" | "all" | "skip";
 
 export type ScheduleState = "active" | "failing" | "paused" | "unknown";
 
+export type TopicDetails = {
+  autoscaling: TopicAutoscaling;
+  schema: TopicSchema;
+};
+
 export type ConsumerTrace = {
   attempts?: Array<DeliveryAttempt>;
   deliveries?: number | null;
@@ -853,4 +859,17 @@ export type SourceRefusal = {
   timestamp: number;
 };
 
+export type TopicAutoscaling = {
+  max_partitions?: number | null;
+};
+
+export type TopicSchema = {
+  key?: SubjectBinding | null;
+  value?: SubjectBinding | null;
+};
+
 export type ConsumerKind = "group" | "queue" | "subscription" | "schedule" | "source";
+
+export type SubjectBinding = {
+  subject: string;
+};

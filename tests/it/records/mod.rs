@@ -14,6 +14,7 @@ mod new_partitions;
 mod partial_reads;
 mod problems;
 mod query_options;
+mod raw_values;
 mod real_input;
 mod start_times;
 mod trace_context;

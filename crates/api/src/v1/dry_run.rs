@@ -27,6 +27,26 @@ impl DryRun {
     }
 }
 
+/// The body of `POST /v1/dry-run/compare`.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Comparisons {
+    /// Up to 100 steps with the action `compare`, for topics, subscriptions and sources.
+    pub steps: Vec<DryRunStep>,
+}
+
+impl Comparisons {
+    /// The most steps of one request.
+    pub const MAX_STEPS: usize = 100;
+}
+
+/// The response of `POST /v1/dry-run/compare`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ComparisonResults {
+    /// One for each step, in order.
+    pub results: Vec<DryRunResult>,
+}
+
 /// What a dry run tries. `put` creates or changes, and `compare` checks the values that no description shows. `trim` and
 /// `recover` apply to a topic, `reset` to a group or a queue, and `drain` and `replace` to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -91,6 +91,9 @@ pub use transactions::*;
 
 /// Media type of batches in the log's own layout, one after another.
 pub const BATCHES: &str = "application/vnd.pilgrimage.batches";
+/// Media type of JSON in which the string of a record's `value_base64` can be replaced by a zero byte, the value's length
+/// as four little-endian bytes, and the value itself.
+pub const RAW_VALUES: &str = "application/vnd.pilgrimage.raw-values";
 /// Media type of one JSON value per line.
 pub const NDJSON: &str = "application/x-ndjson";
 /// Media type of a server-sent event stream.

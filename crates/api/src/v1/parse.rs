@@ -271,6 +271,15 @@ fn verbatim_of(body: &Bytes, raw: &RawValue) -> Result<Bytes, Refused> {
 
 impl WireRecord<'_> {
     pub fn into_record(self, body: &Bytes) -> Result<Addressed, Refused> {
+        self.into_record_with(body, &mut |_| None)
+    }
+
+    /// `raw` gets the JSON of a binary value, and returns the bytes if it stands for a raw value.
+    pub fn into_record_with(
+        self,
+        body: &Bytes,
+        raw: &mut dyn FnMut(&str) -> Option<Bytes>,
+    ) -> Result<Addressed, Refused> {
         let key = match (self.key, self.key_base64) {
             (Some(_), Some(_)) => return Err("give key or key_base64, not both".into()),
             // A number is the key that its digits spell.
@@ -296,10 +305,13 @@ impl WireRecord<'_> {
                 json_of(body, value.get())?
             }
             (Some(value), None) => value_of(body, value)?,
-            (None, Some(value)) => (
-                Some(decode_base64(body, value.get(), "value_base64")?),
-                Format::Binary,
-            ),
+            (None, Some(value)) => {
+                let bytes = match raw(value.get()) {
+                    Some(bytes) => bytes,
+                    None => decode_base64(body, value.get(), "value_base64")?,
+                };
+                (Some(bytes), Format::Binary)
+            }
             (Some(value), Some(base64)) => {
                 // An exact page has both: a JSON value and its stored text.
                 let stored = well_formed_json(decode_base64(body, base64.get(), "value_base64")?);

@@ -214,6 +214,9 @@ pub struct QueueSummary {
     /// Present and true if the queue is paused.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
+    /// With `details=true`: its whole description. Absent if that has failed, as for a queue that was just deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<Box<Queue>>,
 }
 
 /// The queues, by name.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{CleanupPolicy, CompactionStatus, CopyInfo};
+use super::{CleanupPolicy, CompactionStatus, CopyInfo, TopicAutoscaling, TopicSchema};
 use pilgrimage_core::types::{Compression, Durability, TimestampType, TopicName, UncleanElection};
 
 pub use pilgrimage_core::types::TopicPatch;
@@ -103,6 +103,18 @@ pub struct TopicSummary {
     /// Partitions that are not counted because their leaders did not respond.
     #[serde(default)]
     pub unknown_partitions: u32,
+    /// With `details=true`. Absent if they could not be read, as for a topic that was just deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub details: Option<Box<TopicDetails>>,
+}
+
+/// The settings of a topic that have routes of their own.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TopicDetails {
+    /// The subjects that its records must conform to.
+    pub schema: TopicSchema,
+    /// How far the autoscaler may grow it.
+    pub autoscaling: TopicAutoscaling,
 }
 
 /// The partitions of a topic.

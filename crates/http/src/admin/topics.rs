@@ -1,6 +1,7 @@
 //! Topics: create, alter, describe and delete; describe and trim their partitions.
 
 use axum::http::StatusCode;
+use futures_util::{StreamExt, stream};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -68,6 +69,10 @@ pub(crate) struct ListParams {
     prefix: Option<String>,
     /// Only topics whose names contain this, in any case.
     contains: Option<String>,
+    /// Adds each topic's schema and autoscaling, as `details`.
+    #[serde(default)]
+    #[param(required = false)]
+    details: bool,
 }
 
 /// Lists topics by name, page by page.
@@ -103,6 +108,7 @@ pub(crate) async fn list_topics(
         .filter(|_| more)
         .map(|last| last.name.to_string());
     let topics = topics.into_iter().map(|topic| TopicSummary {
+        details: None,
         records: topic.records,
         bytes: topic.bytes,
         unknown_partitions: topic.unknown,
@@ -111,11 +117,34 @@ pub(crate) async fn list_topics(
             ..wire(&app.features, topic)
         },
     });
-    let topics = topics.collect();
+    let mut topics = Vec::from_iter(topics);
+    if params.details {
+        let each = Vec::from_iter(topics.iter_mut().map(|it| add_details(&app, it)));
+        let each = stream::iter(each).buffer_unordered(DETAILS_AT_ONCE);
+        each.collect::<()>().await;
+    }
     Ok(axum::Json(TopicList {
         topics,
         next_page_token,
     }))
+}
+
+/// Concurrent reads of the metadata share their round trip to the controller.
+pub(crate) const DETAILS_AT_ONCE: usize = 32;
+
+async fn add_details(app: &AdmittedApp, summary: &mut TopicSummary) {
+    let name = &summary.topic.name;
+    let (schema, most) = tokio::join!(
+        app.enforcement.topic_schema(name),
+        app.autoscaling.max_partitions(name)
+    );
+    if let (Ok(schema), Ok(max_partitions)) = (schema, most) {
+        let autoscaling = v1::TopicAutoscaling { max_partitions };
+        summary.details = Some(Box::new(v1::TopicDetails {
+            schema,
+            autoscaling,
+        }));
+    }
 }
 
 /// Creates a topic. An existing topic with the same settings is left unchanged (200).

@@ -35,18 +35,19 @@ pub(crate) fn value_of_line(line: &Bytes) -> Result<Addressed, ApiError> {
 /// The records of a request, and where they stand among all that their producer sends.
 pub(crate) type Asked = (Vec<Addressed>, Option<ProducerStamp>);
 
-/// Takes a `{"records": [...]}` body apart.
-pub(crate) fn records_of(body: &Bytes, keep: Keep<'_>) -> Result<Asked, ApiError> {
+/// Takes a `{"records": [...]}` body apart. `raw` has its [raw values](super::raw_values).
+pub(crate) fn records_of(body: &Bytes, raw: &[Bytes], keep: Keep<'_>) -> Result<Asked, ApiError> {
     match std::str::from_utf8(body) {
         // Validating the whole body at once is faster than validating each of its strings.
-        Ok(text) => parse_request(body, keep, serde_json::Deserializer::from_str(text)),
+        Ok(text) => parse_request(body, raw, keep, serde_json::Deserializer::from_str(text)),
         // This one's error says where the invalid bytes are.
-        Err(_) => parse_request(body, keep, serde_json::Deserializer::from_slice(body)),
+        Err(_) => parse_request(body, raw, keep, serde_json::Deserializer::from_slice(body)),
     }
 }
 
 fn parse_request<'b>(
     body: &'b Bytes,
+    raw: &[Bytes],
     keep: Keep<'_>,
     mut from: serde_json::Deserializer<impl serde_json::de::Read<'b>>,
 ) -> Result<Asked, ApiError> {
@@ -55,9 +56,14 @@ fn parse_request<'b>(
     let refused = |error: serde_json::Error| {
         not_json(&error).with_record(at.get().filter(|_| !error.is_eof()))
     };
-    let records = Request { body, at, keep }
-        .deserialize(&mut from)
-        .map_err(refused)?;
+    let records = Request {
+        body,
+        raw,
+        at,
+        keep,
+    }
+    .deserialize(&mut from)
+    .map_err(refused)?;
     from.end().map_err(|error| not_json(&error))?;
     Ok(records)
 }
@@ -89,6 +95,7 @@ pub(crate) fn not_json(error: &serde_json::Error) -> ApiError {
 
 struct Request<'b> {
     body: &'b Bytes,
+    raw: &'b [Bytes],
     /// The index of the record that is being parsed.
     at: &'b Cell<Option<usize>>,
     keep: Keep<'b>,
@@ -120,8 +127,13 @@ impl<'de> Visitor<'de> for Request<'_> {
                     return Err(de::Error::duplicate_field("records"));
                 }
                 "records" => {
-                    let (body, at, keep) = (self.body, self.at, &mut *self.keep);
-                    let request = Request { body, at, keep };
+                    let (body, raw, at, keep) = (self.body, self.raw, self.at, &mut *self.keep);
+                    let request = Request {
+                        body,
+                        raw,
+                        at,
+                        keep,
+                    };
                     records = Some(map.next_value_seed(Records(request))?);
                 }
                 "producer" if producer.is_some() => {
@@ -190,14 +202,26 @@ impl<'de> Visitor<'de> for Records<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
-        let (Request { body, at, keep }, mut records) = (self.0, Vec::new());
-        let mut index = 0;
+        let (
+            Request {
+                body,
+                raw,
+                at,
+                keep,
+            },
+            mut records,
+        ) = (self.0, Vec::new());
+        let (mut index, mut unused) = (0, raw.iter().enumerate().peekable());
         at.set(Some(0));
         while let Some(wire) = seq.next_element::<WireRecord<'de>>()? {
             if index == limits::JSON_RECORDS {
                 return Err(de::Error::custom(too_many_for_json()));
             }
-            let record = wire.into_record(body);
+            // Each raw value is taken once, so the records are no larger than the body.
+            let record = wire.into_record_with(body, &mut |json| {
+                let next = unused.next_if(|(number, _)| json.parse::<usize>() == Ok(*number));
+                next.map(|(_, value)| value.clone())
+            });
             let record =
                 record.map_err(|why| de::Error::custom(format_args!("record {index}: {why}")))?;
             if keep(&record.1) {
@@ -207,6 +231,11 @@ impl<'de> Visitor<'de> for Records<'_> {
             at.set(Some(index));
         }
         at.set(None);
+        if let Some((number, _)) = unused.next() {
+            return Err(de::Error::custom(format_args!(
+                "raw value {number} is not the value_base64 of a record"
+            )));
+        }
         Ok(records)
     }
 }
@@ -218,7 +247,7 @@ mod tests {
     use pilgrimage_core::types::{Partition, Timestamp};
 
     fn records(json: &str) -> Result<Vec<Addressed>, ApiError> {
-        records_of(&Bytes::copy_from_slice(json.as_bytes()), &mut |_| true)
+        records_of(&Bytes::copy_from_slice(json.as_bytes()), &[], &mut |_| true)
             .map(|(records, _)| records)
     }
 
@@ -365,7 +394,9 @@ mod tests {
         }
         let not_utf8 = Bytes::from_static(b"{\"records\":[{\"value\":\"\xff\"}]}");
         assert_eq!(
-            records_of(&not_utf8, &mut |_| true).unwrap_err().code(),
+            records_of(&not_utf8, &[], &mut |_| true)
+                .unwrap_err()
+                .code(),
             Code::InvalidBody
         );
     }

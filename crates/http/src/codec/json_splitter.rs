@@ -30,9 +30,19 @@ pub(crate) enum Form {
 
 impl Form {
     /// Takes a whole body apart.
-    pub(crate) fn whole(self, body: &Bytes, keep: Keep<'_>) -> Result<Asked, ApiError> {
+    fn whole(self, body: &Bytes, keep: Keep<'_>) -> Result<Asked, ApiError> {
+        self.with_raw_values(body, &[], keep)
+    }
+
+    /// The same for a body that can have [raw values](super::raw_values).
+    pub(crate) fn with_raw_values(
+        self,
+        body: &Bytes,
+        raw: &[Bytes],
+        keep: Keep<'_>,
+    ) -> Result<Asked, ApiError> {
         match self {
-            Self::Records => records_of(body, keep),
+            Self::Records => records_of(body, raw, keep),
             Self::Events => {
                 let records = events_of(body, keep)?
                     .into_iter()

@@ -12,6 +12,7 @@ pub(super) mod misplaced;
 pub(super) mod native_batches;
 pub(super) mod pieces;
 pub(super) mod query;
+pub(super) mod raw_values;
 pub(super) mod response_encoding;
 pub(super) mod settings;
 pub(super) mod text;

@@ -17,6 +17,7 @@ use tower::util::MapResponseLayer;
 use tower::{Layer, Service, service_fn};
 use tower_http::compression::{CompressionBody, CompressionLayer, CompressionLevel, Predicate};
 
+use pilgrimage_api::v1::RAW_VALUES;
 use pilgrimage_core::types::memory::MemoryPlan;
 
 /// Bodies up to this size are sent as they are.
@@ -92,7 +93,7 @@ fn layer() -> CompressionLayer<HasEncoder> {
 fn is_large_json(response: &Response<Body>) -> bool {
     let length = HttpBody::size_hint(response.body()).exact();
     let kind = response.headers().get(header::CONTENT_TYPE);
-    kind.is_some_and(|kind| kind == "application/json")
+    kind.is_some_and(|kind| kind == "application/json" || kind == RAW_VALUES)
         && length.is_none_or(|bytes| SMALL_BYTES < bytes)
 }
 

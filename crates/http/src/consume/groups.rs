@@ -15,6 +15,7 @@ use crate::auth::caller::Caller;
 use crate::codec::accept::prefers_to_json;
 use crate::codec::decoded::{DecodeParams, batches_are_not_decoded, decode_polled, turn_for};
 use crate::codec::native_batches::native;
+use crate::codec::raw_values::layout_of;
 use crate::conn::response_budget::ResponseBudget;
 use crate::dry_run::Step;
 use crate::error::ApiError;
@@ -153,7 +154,7 @@ fn poll_of(
     params(("group" = String, Path, description = "Name of the group; created if it does not exist"), PollParams, DecodeParams, ValuesHeader),
     request_body(content = PollRequest),
     responses(
-        (status = 200, content((v1::Polled = "application/json"), (Binary = "application/vnd.pilgrimage.batches"))),
+        (status = 200, content((v1::Polled = "application/json"), (Binary = "application/vnd.pilgrimage.raw-values"), (Binary = "application/vnd.pilgrimage.batches"))),
         (status = 404, description = "The commit names a partition that does not exist", body = Problem, content_type = "application/problem+json"),
         (status = 409, description = "The member is unknown, or no longer owns what it commits; the code says how to continue", body = Problem, content_type = "application/problem+json"),
     ))]
@@ -187,7 +188,7 @@ pub(crate) async fn poll(
                 &membership(&polled),
                 &polled.portions,
                 decoded,
-                Layout::of_page(&headers),
+                layout_of(&headers),
             ),
         };
         rendered.map(|answer| (answer, polled.assignment.into_keys().collect()))
@@ -331,7 +332,7 @@ fn page(
         })?;
     }
     out.extend_from_slice(b"]}");
-    let json = HeaderValue::from_static("application/json");
+    let json = HeaderValue::from_static(layout.media_type());
     let headers = [
         (header::CONTENT_TYPE, json),
         (header::CONTENT_LENGTH, out.len().into()),

@@ -10,6 +10,7 @@ use axum::http::header::{self, HeaderMap, HeaderValue};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -21,8 +22,10 @@ use super::offsets::{result, wanted};
 use super::params::AcquireParams;
 use super::reminders::ReminderTopics;
 use crate::AdmittedApp;
+use crate::admin::topics::DETAILS_AT_ONCE;
 use crate::auth::caller::Caller;
 use crate::codec::decoded::{DecodeParams, decoded_list};
+use crate::codec::raw_values::layout_of;
 use crate::codec::{query, settings};
 use crate::conditions::YetToBeCreated;
 use crate::conn::response_budget::ResponseBudget;
@@ -32,7 +35,7 @@ use crate::extract::{
     DeleteParams, Group, Json, OptionalJson, Params, duration, json_body, wait, within,
 };
 use crate::jobs::level_header;
-use crate::schemas::ValuesHeader;
+use crate::schemas::{Binary, ValuesHeader};
 use crate::warnings::{KEYS_BY_TOPIC, TIMEOUT_IN_QUERY, Warning};
 use pilgrimage_api::v1::{
     self, AcknowledgeRequest, Acknowledged, AcquireRequest, Acquired, DeadLetters, DryRunAction,
@@ -332,23 +335,47 @@ pub(crate) async fn get_queue(app: AdmittedApp, Group(queue): Group) -> Result<R
     Ok((mark, axum::Json(described)).into_response())
 }
 
+/// Which queues to list, and how much of each.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct ListParams {
+    /// Maximum names per page, 1 to 1000; absent = 100.
+    limit: Option<usize>,
+    /// `next_page_token` of the previous page.
+    page_token: Option<String>,
+    /// Adds each queue's whole description, as `details`.
+    #[serde(default)]
+    #[param(required = false)]
+    details: bool,
+}
+
 /// Lists queues by name, page by page.
-#[utoipa::path(get, path = "/v1/queues", tag = "Queues", params(PageParams), responses(
+#[utoipa::path(get, path = "/v1/queues", tag = "Queues", params(ListParams), responses(
     (status = 200, body = QueueList),
 ))]
 pub(crate) async fn list_queues(
     app: AdmittedApp,
     caller: Caller,
-    Params(params): Params<PageParams>,
+    Params(params): Params<ListParams>,
 ) -> Result<axum::Json<QueueList>, ApiError> {
+    let (limit, page_token) = (params.limit, params.page_token);
+    let page = PageParams { limit, page_token }.page()?;
     let features = &app.features;
     let list = |page| async move { features.consumers.queues(&page).await };
-    let listed = visible(&caller, params.page()?, list, |queue| &queue.name).await;
+    let listed = visible(&caller, page, list, |queue| &queue.name).await;
     let paused = app.queues.paused().await;
     let last = listed.all.last().filter(|_| listed.more);
     let next_page_token = last.map(|last| last.name.to_string());
     let (queues, missing) = known(listed)?;
+    let mut described: Vec<Result<v1::Queue, ApiError>> = Vec::new();
+    if params.details {
+        let each = Vec::from_iter(queues.iter().map(|it| Box::pin(details(&app, &it.name))));
+        described = stream::iter(each).buffered(DETAILS_AT_ONCE).collect().await;
+    }
+    let mut described = described.into_iter();
     let queues = queues.into_iter().map(|queue| QueueSummary {
+        details: described.next().and_then(Result::ok).map(Box::new),
         queue: queue.name.to_string(),
         counts: counts_of(&queue),
         paused: paused.all.binary_search(&queue.name).is_ok(),
@@ -393,7 +420,9 @@ pub(crate) async fn delete_queue(
     params(("group" = String, Path, description = "Name of the queue"), AcquireParams, DecodeParams, ValuesHeader),
     request_body(content = AcquireRequest, description = "Optional"),
     responses(
-        (status = 200, description = "Up to `max` messages; none if the wait expires", body = Acquired),
+        (status = 200, description = "Up to `max` messages; none if the wait expires", content(
+            (Acquired = "application/json"), (Binary = "application/vnd.pilgrimage.raw-values"),
+        )),
         (status = 409, description = "The name belongs to a consumer group", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn acquire(
@@ -404,7 +433,7 @@ pub(crate) async fn acquire(
 ) -> Result<Response, ApiError> {
     let (budget, layout) = (
         ResponseBudget::new(&app.shared, caller.peer()),
-        Layout::of_page(request.headers()),
+        layout_of(request.headers()),
     );
     let params: DecodeParams = query::parse(request.uri())?;
     let options: AcquireParams = query::parse(request.uri())?;
@@ -523,7 +552,7 @@ pub(crate) async fn acquire(
             |message| (&message.topic, &message.record.record),
             move |out, message, decoded| put_message(out, message, decoded, layout),
         );
-        return Ok((headers, json_response(list)).into_response());
+        return Ok((headers, response_of(list, layout.media_type())).into_response());
     }
     for (index, message) in messages.iter().enumerate() {
         if index != 0 {
@@ -535,15 +564,20 @@ pub(crate) async fn acquire(
     drop(messages);
     let out = Bytes::from(out);
     let body = budget.body(share, vec![out.clone()]).await;
-    Ok((headers, json_response(body.unwrap_or_else(|_| out.into()))).into_response())
+    let body = body.unwrap_or_else(|_| out.into());
+    Ok((headers, response_of(body, layout.media_type())).into_response())
 }
 
 pub(crate) fn json_response(body: Body) -> Response {
+    response_of(body, "application/json")
+}
+
+fn response_of(body: Body, media_type: &'static str) -> Response {
     let mut response = Response::new(body);
     // The middleware adds five more, and an acquire one.
     response.headers_mut().reserve(7);
-    let json = HeaderValue::from_static("application/json");
-    response.headers_mut().insert(header::CONTENT_TYPE, json);
+    let kind = HeaderValue::from_static(media_type);
+    response.headers_mut().insert(header::CONTENT_TYPE, kind);
     response
 }
 

@@ -20,7 +20,8 @@ use crate::error::ApiError;
 use crate::extract::{Json, cut};
 use crate::impact::sees;
 use pilgrimage_api::v1::{
-    DryRun, DryRunAction, DryRunRefusal, DryRunResult, DryRunStep, Loss, ObjectKind, loss_rules,
+    ComparisonResults, Comparisons, DryRun, DryRunAction, DryRunRefusal, DryRunResult, DryRunStep,
+    Loss, ObjectKind, loss_rules,
 };
 use pilgrimage_core::types::Code;
 use pilgrimage_metadata::View;
@@ -213,4 +214,37 @@ pub(crate) async fn try_change(
         result.preview = Some(Loss::preview_of(&result.losses));
     }
     Ok(axum::Json(result))
+}
+
+/// Compares the values of several objects with the stored ones, as a dry run with `compare` does for one.
+///
+/// A missing right for any of them gets 403. Any other refusal is part of that object's result.
+#[utoipa::path(post, path = "/v1/dry-run/compare", tag = "Cluster", request_body = Comparisons,
+    responses((status = 200, body = ComparisonResults)))]
+pub(crate) async fn compare_objects(
+    app: AdmittedApp,
+    caller: Caller,
+    Json(request): Json<Comparisons>,
+) -> Result<axum::Json<ComparisonResults>, ApiError> {
+    if Comparisons::MAX_STEPS < request.steps.len() {
+        let detail = format!("a request has at most {} steps", Comparisons::MAX_STEPS);
+        return Err(ApiError::new(Code::TooLarge, detail));
+    }
+    // A password takes long to hash, so each needs a request of its own.
+    let is_quick = |it: &DryRunStep| it.action == DryRunAction::Compare && it.kind != "user";
+    if !request.steps.iter().all(is_quick) {
+        return Err(ApiError::invalid(
+            "steps takes only comparisons of topics, subscriptions and sources; send others to /v1/dry-run",
+        ));
+    }
+    let (mut trial, mut results) = (Trial::new(&app, &caller).await, Vec::new());
+    for step in &request.steps {
+        let tried = trial.run_last(Step::of(step)?).await?;
+        let result = std::mem::take(&mut trial.result);
+        results.push(match tried {
+            Ok(()) => result,
+            Err(error) => refused(error, None)?,
+        });
+    }
+    Ok(axum::Json(ComparisonResults { results }))
 }

@@ -25,6 +25,7 @@ use crate::codec::accept::preference;
 use crate::codec::body::flowing;
 use crate::codec::decoded::batches_are_not_decoded;
 use crate::codec::query;
+use crate::codec::raw_values::layout_of;
 use crate::conn::holding::keep_while_streamed;
 use crate::conn::pages::Audience;
 use crate::conn::response_budget::{ResponseBudget, Room};
@@ -34,7 +35,8 @@ use crate::redirect::Direct;
 use crate::schemas::{Binary, ValuesHeader};
 use crate::{AdmittedApp, App};
 use pilgrimage_api::v1::{
-    BATCHES, HEADER_HIGH_WATERMARK, HEADER_NEXT, NDJSON, Problem, Record, RecordPage, SSE, compact,
+    BATCHES, HEADER_HIGH_WATERMARK, HEADER_NEXT, NDJSON, Problem, RAW_VALUES, Record, RecordPage,
+    SSE, compact,
 };
 use pilgrimage_broker::budget::Share;
 use pilgrimage_core::types::{Code, Partition, ReadReplica, Secret, Timestamp, TopicName, limits};
@@ -206,6 +208,7 @@ fn shape(headers: &HeaderMap, follow: bool) -> Result<Shape, ApiError> {
         (SSE, Shape::Events),
         (BATCHES, Shape::Batches),
         ("application/octet-stream", Shape::Raw),
+        (RAW_VALUES, Shape::Page),
     ];
     // A page ends, so it cannot follow.
     let offered = offered
@@ -233,7 +236,8 @@ fn shape(headers: &HeaderMap, follow: bool) -> Result<Shape, ApiError> {
 ///
 /// As a page (`application/json`), as lines (`application/x-ndjson`), as events
 /// (`text/event-stream`; `Last-Event-ID` resumes), or one record raw (`application/octet-stream`
-/// with `limit=1`).
+/// with `limit=1`). `application/vnd.pilgrimage.raw-values` is a page of exact values, in which large binary values are raw
+/// bytes, as they can be in a write.
 ///
 /// The event stream of a browser or a browser token can also have `position` events with empty data. In place of 408, 429
 /// or 5xx, it gets 200 and one `problem` event, so that `EventSource` reconnects.
@@ -242,6 +246,7 @@ fn shape(headers: &HeaderMap, follow: bool) -> Result<Shape, ApiError> {
     responses(
         (status = 200, description = "In the format that Accept requests", content(
             (RecordPage = "application/json"), (Record = "application/x-ndjson"), (String = "text/event-stream"),
+            (Binary = "application/vnd.pilgrimage.raw-values"),
             (Binary = "application/octet-stream"),
         )),
         (status = 204, description = "With `replica=local`: this node's replica has not reached the position; retry. Unlike a raw tombstone it has `Retry-After`"),
@@ -273,6 +278,7 @@ pub(crate) async fn read_topic(
     responses(
         (status = 200, description = "In the format that Accept requests", content(
             (RecordPage = "application/json"), (Record = "application/x-ndjson"), (String = "text/event-stream"),
+            (Binary = "application/vnd.pilgrimage.raw-values"),
             (Binary = "application/octet-stream"), (Binary = "application/vnd.pilgrimage.batches"),
         )),
         (status = 204, description = "With `replica=local`: this node's replica has not reached the position; retry. Unlike a raw tombstone it has `Retry-After`"),
@@ -328,7 +334,10 @@ async fn read(
         )),
         (Shape::Raw, _) => raw::one_record(app, topic, partition, wanted, budget).await,
         (Shape::Page | Shape::Lines | Shape::Events, _) => {
-            let layout = Layout::of_page(headers);
+            let layout = match shape {
+                Shape::Page => layout_of(headers),
+                _ => Layout::of_page(headers),
+            };
             rendered(app, topic, partition, wanted, shape, layout, budget).await
         }
     };
@@ -433,7 +442,7 @@ async fn rendered(
         HeaderValue::from_static(match shape {
             Shape::Lines => NDJSON,
             Shape::Events => SSE,
-            _ => "application/json",
+            _ => layout.media_type(),
         }),
     );
     if follow {

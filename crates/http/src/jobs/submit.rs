@@ -21,8 +21,8 @@ use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::body::flowing;
 use crate::codec::growth::Growth;
-use crate::codec::json_splitter::Form;
-use crate::codec::text::as_utf8;
+use crate::codec::json_in::records_of;
+use crate::codec::raw_values::{has_raw_values, json_and_values};
 use crate::conn::holding::{close_after, closes, keep_while_streamed, leave_room_for_workers};
 use crate::conn::response_budget::ResponseBudget;
 use crate::error::ApiError;
@@ -31,6 +31,7 @@ use crate::produce::copies::place_list_by_key;
 use crate::produce::headers::{CommonHeaders, PartialHeaders, TraceHeaders};
 use crate::produce::idempotency::{once, put_replayed};
 use crate::produce::publish::append;
+use crate::schemas::Binary;
 use pilgrimage_api::v1::{Addressed, JobId, JobLine, JobSubmission, NDJSON, Problem};
 use pilgrimage_broker::budget::Share;
 use pilgrimage_broker::jobs::{JobEndings, JobLabels, results_topic};
@@ -100,7 +101,7 @@ fn parse_ids(list: &RawValue) -> Result<Vec<JobId>, ApiError> {
         PartialHeaders,
         TraceHeaders,
     ),
-    request_body = JobSubmission,
+    request_body(content((JobSubmission = "application/json"), (Binary = "application/vnd.pilgrimage.raw-values"))),
     responses(
         (status = 200, description = "One object on each line", body = JobLine, content_type = "application/x-ndjson"),
         (status = 400, description = "The queue does not consume the topic, or a job is invalid", body = Problem, content_type = "application/problem+json"),
@@ -126,16 +127,25 @@ pub(crate) async fn submit_jobs(
         ));
     }
     let priority = params.priority.filter(|it| *it != Priority::Normal);
-    expect_json(&parts.headers)?;
+    if !has_raw_values(&parts.headers) {
+        expect_json(&parts.headers)?;
+    }
     let (bytes, body_share) =
         (app.read_body(&parts.headers, body, limits::JSON_BODY_BYTES)).await?;
-    let bytes = as_utf8(bytes)?;
+    let (bytes, raw) = json_and_values(&parts.headers, bytes)?;
     let Submission { jobs, ids } = parse(&bytes)?;
     let earlier = ids.map_or(Ok(Vec::new()), parse_ids)?;
     let jobs = jobs.map(|it| bytes.slice_ref(it.get().as_bytes()));
     let new = match jobs {
         Some(list) => {
-            NewJobs::check(&app, &caller, (&queue, topic, priority), &parts, list).await?
+            NewJobs::check(
+                &app,
+                &caller,
+                (&queue, topic, priority),
+                &parts,
+                (list, raw),
+            )
+            .await?
         }
         None => None,
     };
@@ -277,7 +287,7 @@ impl NewJobs {
         caller: &Caller,
         (queue, topic, priority): (&GroupName, TopicName, Option<Priority>),
         parts: &Parts,
-        list: Bytes,
+        (list, raw): (Bytes, Vec<Bytes>),
     ) -> Result<Option<Self>, ApiError> {
         if !list.starts_with(b"[") {
             return Err(ApiError::invalid(
@@ -285,8 +295,7 @@ impl NewJobs {
             ));
         }
         let common = CommonHeaders::without_event(&parts.headers)?;
-        let decoding =
-            Growth::new(app, common.size()).decode(|keep| Form::Records.whole(&list, keep));
+        let decoding = Growth::new(app, common.size()).decode(|keep| records_of(&list, &raw, keep));
         let ((mut records, _), share) = decoding.await?;
         if records.is_empty() {
             return Ok(None);

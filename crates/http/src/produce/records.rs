@@ -24,6 +24,7 @@ use crate::codec::cloudevents;
 use crate::codec::content_encoding::is_compressed;
 use crate::codec::growth::Growth;
 use crate::codec::json_splitter::{Form, may_be_long, read_into};
+use crate::codec::raw_values::{has_raw_values, json_and_values};
 use crate::codec::text::as_utf8;
 use crate::error::ApiError;
 use crate::extract::{Params, Topic, not_taken, records_type};
@@ -31,7 +32,8 @@ use crate::redirect::Direct;
 use crate::schemas::{Binary, CloudEvent, CloudEventBatch, ProduceResponse};
 use pilgrimage_api::v1::{
     Addressed, BATCHES, BatchPosition, CLOUDEVENT, CLOUDEVENT_BATCH, HEADER_PARTITION_COUNT,
-    NDJSON, Problem, ProduceRequest, Produced, ProducedBatches, ProducerStamp, StreamAck,
+    NDJSON, Problem, ProduceRequest, Produced, ProducedBatches, ProducerStamp, RAW_VALUES,
+    StreamAck,
 };
 use pilgrimage_broker::Appended;
 use pilgrimage_broker::budget::Share;
@@ -73,6 +75,9 @@ pub(crate) struct ProduceParams {
 /// chunk while it arrives. A refused line ends the stream, unless it has a `dead_letter` topic. CloudEvents come singly or in batches. `application/vnd.pilgrimage.batches` is
 /// binary batches in the log's format.
 ///
+/// `application/vnd.pilgrimage.raw-values` is the same as JSON, except that the string of a record's `value_base64` can be
+/// replaced by a zero byte, the value's length as four little-endian bytes, and the value itself.
+///
 /// The headers `Pilgrimage-Header-NAME`, `deliver-after` and `deliver-at` are added to every record. With binary
 /// batches they are refused.
 ///
@@ -90,6 +95,7 @@ pub(crate) struct ProduceParams {
         (CloudEvent = "application/cloudevents+json"),
         (CloudEventBatch = "application/cloudevents-batch+json"),
         (Binary = "application/vnd.pilgrimage.batches"),
+        (Binary = "application/vnd.pilgrimage.raw-values"),
     )),
     responses(
         (status = 200, description = "The response depends on the content type of the request", content(
@@ -134,7 +140,7 @@ pub(crate) async fn produce(
     let (parts, body) = request.into_parts();
     let headers = &parts.headers;
     let produced = match kind.as_deref() {
-        Some("application/json") => {
+        Some("application/json" | RAW_VALUES) => {
             produce_list(&app, &topic, &params, Form::Records, headers, body).await
         }
         Some(NDJSON) => {
@@ -211,7 +217,7 @@ async fn place(
     let once = once(request.headers(), None)?;
     let unnamed = match kind {
         Some(BATCHES) => Unnamed::together(None, &once),
-        Some("application/json" | CLOUDEVENT | CLOUDEVENT_BATCH) => Unnamed::Apart,
+        Some("application/json" | RAW_VALUES | CLOUDEVENT | CLOUDEVENT_BATCH) => Unnamed::Apart,
         _ => return Ok(ControlFlow::Continue(request)),
     };
     pass_on(app, topic, &mut params.partition, unnamed, request).await
@@ -243,6 +249,7 @@ async fn produce_list(
     // A streamed list cannot tell its leaders to compress, so the batches of a compressed one are built here.
     if may_be_long(headers)
         && !is_compressed(headers)
+        && !has_raw_values(headers)
         && common.is_empty()
         && trace(headers).is_none()
         && !params.encode
@@ -254,8 +261,10 @@ async fn produce_list(
         let produced = Box::pin(list.finish(&params.how(once(headers, stamp)?))).await?;
         return answer(app, topic, params, &produced, share);
     }
-    let (bytes, _share) = whole(app, headers, body).await?;
-    let decoding = Growth::new(app, common.size()).decode(|keep| form.whole(&bytes, keep));
+    let (bytes, _share) = (app.read_body(headers, body, limits::JSON_BODY_BYTES)).await?;
+    let (bytes, raw) = json_and_values(headers, bytes)?;
+    let decoding =
+        Growth::new(app, common.size()).decode(|keep| form.with_raw_values(&bytes, &raw, keep));
     let ((mut records, stamp), decoded) = decoding.await?;
     common.check_size(records.len())?;
     place_list_by_key(app, topic, &mut records, &bytes).await?;

@@ -425,6 +425,9 @@ fn body(route: &str) -> Value {
         (_, "replicas") => json!({"nodes": [NODE_ID]}),
         (_, "recover") => json!({"accept_data_loss": true}),
         (_, "dry-run") => json!({"step": {"action": "put", "kind": "topic", "name": "orders"}}),
+        (_, "compare") => {
+            json!({"steps": [{"action": "compare", "kind": "topic", "name": "orders"}]})
+        }
         (_, "impact") => {
             json!({"changes": [{"action": "delete", "object": {"kind": "topic", "name": "orders"}}]})
         }
