@@ -2,17 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
 use pilgrimage::api::v1::{RegistryConfig, SchemaDefinition};
-use pilgrimage::client::{Client, ClientError};
-use pilgrimage::types::{Secret, TopicName};
-use serde::Serialize;
+use pilgrimage::client::Client;
+use pilgrimage::types::Secret;
 use serde_json::{Value, json, to_value};
 
+use super::descriptions::{self, if_present};
 use super::format::Format;
-use super::model::{Definitions, Found, Id, Kind, State, field, items, typed, verbatim};
+use super::model::{Definitions, Found, Id, Kind, State, field, items, typed};
 use super::plan::{Step, topic_patch};
-use crate::failure::{Exit, Failure, is_absent};
+use crate::failure::{Exit, Failure};
 
 pub(super) const REQUESTS_AT_ONCE: usize = 8;
 
@@ -107,101 +106,22 @@ pub(super) async fn observe(
 ) -> Result<State, Failure> {
     let (rules, others): (BTreeSet<_>, BTreeSet<_>) =
         ids.into_iter().partition(|id| id.0 == Kind::Acl);
-    let describe = |id: Id| async move {
-        let description = description(client, &id).await.map_err(|mut failure| {
-            failure.message = format!("{} {}: {}", id.0, id.1, failure.message);
-            failure
-        })?;
-        Ok::<_, Failure>((id, description))
-    };
-    let described = stream::iter(others).map(describe);
-    let mut described: Vec<_> = described.buffered(REQUESTS_AT_ONCE).try_collect().await?;
+    let mut described = descriptions::of(client, others).await?;
     if !rules.is_empty() {
         let all = acls(client).await?.into_iter();
-        let all = all.map(|(name, rule)| ((Kind::Acl, name), Some(rule)));
+        let all = all.map(|(name, rule)| ((Kind::Acl, name), rule));
         described.extend(all.filter(|(id, _)| rules.contains(id)));
     }
-    let found = described.into_iter().filter_map(|(id, description)| {
-        let description = description?;
+    let found = described.into_iter().map(|(id, description)| {
         let settings = format.settings(id.0, &description);
         let found = Found {
             settings,
             description,
             ..Found::default()
         };
-        Some((id, found))
+        (id, found)
     });
     Ok(found.collect())
-}
-
-fn if_present<T>(response: Result<T, ClientError>) -> Result<Option<T>, Failure> {
-    match response {
-        Err(error) if is_absent(&error) => Ok(None),
-        other => Ok(Some(other?)),
-    }
-}
-
-fn described(response: Result<impl Serialize, ClientError>) -> Result<Option<Value>, Failure> {
-    Ok(if_present(response)?.map(to_value).transpose()?)
-}
-
-async fn description(client: &Client, (kind, name): &Id) -> Result<Option<Value>, Failure> {
-    match kind {
-        Kind::Schema => subject(client, name).await,
-        Kind::Topic => topic(client, &name.parse()?).await,
-        Kind::User => described(client.user(name).await),
-        Kind::Acl => Ok(None),
-        // A queue that only holds submitted jobs is yet to be created.
-        Kind::Queue => {
-            Ok(described(client.queue(&name.parse()?).await)?
-                .filter(|it| it["provisional"] != true))
-        }
-        Kind::Subscription => described(client.subscription(&name.parse()?).await),
-        Kind::Source => described(client.source(&name.parse()?).await),
-        Kind::Schedule => {
-            let Some(mut schedule) = if_present(client.schedule(&name.parse()?).await)? else {
-                return Ok(None);
-            };
-            let value = schedule.record.as_mut().and_then(|it| it.value.take());
-            let mut description = to_value(&schedule)?;
-            description["redacted"] = schedule.record.is_none().into();
-            if let Some(value) = value {
-                description["record"]["value"] = verbatim(value.get());
-            }
-            Ok(Some(description))
-        }
-    }
-}
-
-async fn topic(client: &Client, name: &TopicName) -> Result<Option<Value>, Failure> {
-    let Some(mut description) = described(client.topic(name).await)? else {
-        return Ok(None);
-    };
-    let schema = to_value(client.topic_schema(name).await?)?;
-    if schema != json!({}) {
-        description["schema"] = schema;
-    }
-    if let Some(most) = client.max_partitions(name).await? {
-        description["autoscaling"] = json!({"max_partitions": most});
-    }
-    Ok(Some(description))
-}
-
-async fn subject(client: &Client, name: &str) -> Result<Option<Value>, Failure> {
-    let numbers = match client.schema_versions(name).await {
-        Err(error) if error.status() == Some(404) => return Ok(None),
-        other => other?,
-    };
-    let mut versions = Vec::new();
-    for &number in &numbers {
-        let version = client.schema_version(name, number.into()).await?;
-        versions.push(to_value(version.definition)?);
-    }
-    let mut description = to_value(client.registry_config(Some(name)).await?)?;
-    description["compatibility"] = description["compatibilityLevel"].take();
-    description["numbers"] = numbers.into();
-    description["versions"] = versions.into();
-    Ok(Some(description))
 }
 
 /// Finds the number of each of the file's versions. Only the registry can compare schemas.

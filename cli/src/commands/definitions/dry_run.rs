@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use pilgrimage::api::v1::{
-    DryRun, DryRunAction, DryRunRefusal, DryRunResult, DryRunStep, Loss, RefusalCause,
+    Comparisons, DryRun, DryRunAction, DryRunRefusal, DryRunResult, DryRunStep, Loss, RefusalCause,
 };
 use pilgrimage::client::{Client, ClientError};
 use pilgrimage_core::types::limits;
@@ -122,20 +122,41 @@ async fn send(client: &Client, request: DryRun) -> Result<Response, Failure> {
     }
 }
 
+/// Compares objects of one kind. If their common request is refused, separate ones tell which of them that concerns.
+async fn compare_together(
+    client: &Client,
+    steps: Vec<DryRunStep>,
+) -> Result<Vec<Response>, Failure> {
+    let all = Comparisons { steps };
+    let fits = serde_json::to_vec(&all)?.len() <= limits::ADMIN_BODY_BYTES;
+    if fits && 1 < all.steps.len() && all.steps[0].kind != Kind::User.to_string() {
+        match client.compare_objects(&all).await {
+            Ok(found) => return Ok(found.results.into_iter().map(Response::Tried).collect()),
+            Err(error) if matches!(error.status(), Some(403..=405 | 413)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let responses = stream::iter(all.steps).map(|it| send(client, DryRun::new(it)));
+    responses.buffered(REQUESTS_AT_ONCE).try_collect().await
+}
+
 /// Has the cluster compare these values with the stored ones, and adds the results to `state`.
 pub(super) async fn compare(
     client: &Client,
     values: Vec<(Id, Settings)>,
     state: &mut State,
 ) -> Result<(), Failure> {
-    let mut requests = Vec::new();
+    let mut steps = Vec::new();
     for ((kind, name), settings) in &values {
         let mut step = DryRunStep::new(DryRunAction::Compare, kind.to_string(), name);
         step.settings = Some(to_raw_value(settings)?);
-        requests.push(DryRun::new(step));
+        steps.push(step);
     }
-    let responses = stream::iter(requests).map(|it| send(client, it));
-    let responses: Vec<Response> = responses.buffered(REQUESTS_AT_ONCE).try_collect().await?;
+    let kinds = steps.chunk_by(|a, b| a.kind == b.kind);
+    let mut responses = Vec::new();
+    for some in Vec::from_iter(kinds.flat_map(|it| it.chunks(Comparisons::MAX_STEPS))) {
+        responses.extend(compare_together(client, some.to_vec()).await?);
+    }
     for ((id, _), response) in values.iter().zip(responses) {
         let comparison = match response {
             Response::Tried(DryRunResult {

@@ -5,6 +5,7 @@
 
 mod blanks;
 mod cluster;
+mod descriptions;
 mod dry_run;
 mod export;
 mod file;

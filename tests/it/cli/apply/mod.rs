@@ -1,5 +1,6 @@
 //! `apply` on the second day: after a file has changed, the cluster is what it says, or the command says what is not.
 
+mod many;
 mod property;
 mod prune;
 mod two_teams;
