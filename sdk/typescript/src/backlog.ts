@@ -1,6 +1,7 @@
 // A producer's unfinished records, in batches by partition. No I/O and no clock.
 
 import type { Context } from "./host.js";
+import type { Serialised } from "./raw_values.js";
 import type { Position } from "./records.js";
 import type { Condition } from "./time.js";
 
@@ -19,7 +20,7 @@ export class Entry {
 
   constructor(
     /** Empty once the record is stored or has failed. */
-    public text: string,
+    public text: Serialised,
     readonly bytes: number,
     /** Counts the producer's records, from 1. */
     readonly sequence: number,

@@ -4,6 +4,7 @@ import type { Batch, Entry } from "./backlog.js";
 import { PilgrimageError } from "./errors.js";
 import { IN_BROWSER, IN_WORKERD } from "./host.js";
 import { BATCH_RECORDS, PARTIAL_RETRY_FOR } from "./lane.js";
+import type { Serialised } from "./raw_values.js";
 import type { Position } from "./records.js";
 import type { Transport } from "./transport.js";
 
@@ -18,7 +19,7 @@ export class Bundle {
   /** Those that have not been taken as finished. */
   batches: Batch[] = [];
   /** The records of the next request. An entry forgets its text when it is settled. */
-  readonly texts: string[] = [];
+  readonly texts: Serialised[] = [];
   uncertain = false;
   readonly #entries: Entry[] = [];
 

@@ -34,8 +34,10 @@ export function concat(parts: Uint8Array[]): Uint8Array<ArrayBuffer> {
   return whole;
 }
 
-/** Where a host has it, it counts without encoding. */
-const { Buffer } = globalThis as { Buffer?: { byteLength(text: string, encoding: "utf8"): number } };
+/** Where a host has it, it counts without encoding, and searches many times faster. */
+const { Buffer } = globalThis as { Buffer?: { byteLength(text: string, encoding: "utf8"): number; from(buffer: ArrayBufferLike, offset: number, length: number): Uint8Array } };
+
+export const indexOfZero = (bytes: Uint8Array, from: number): number => (Buffer?.from(bytes.buffer, bytes.byteOffset, bytes.length) ?? bytes).indexOf(0, from);
 
 export function byteLength(text: string): number {
   return Buffer ? Buffer.byteLength(text, "utf8") : /[\u0080-\uffff]/.test(text) ? toBytes(text).length : text.length;

@@ -5,16 +5,20 @@ import { concat, toBytes } from "./bytes.js";
 type Bytes = Uint8Array<ArrayBuffer>;
 
 const SMALL_BYTES = 4096;
+const SAMPLED_BYTES = 32 << 10;
 
 /** `hostname` is that of a parsed URL, which has normalised it. */
 export const isLoopback = (hostname: string): boolean => /^(localhost|127(\.\d+){3}|\[::1\])$/.test(hostname);
 
-/** The text as gzip, or `undefined` if it is better sent as it is. */
-export async function compress(text: string): Promise<Bytes | undefined> {
+/** The body as gzip, or `undefined` if it is better sent as it is. */
+export async function compress(content: string | Bytes): Promise<Bytes | undefined> {
   // Jest's jsdom has none, for example.
   if (typeof CompressionStream === "undefined") return undefined;
-  const body = toBytes(text) as Bytes;
+  const body = toBytes(content) as Bytes;
   if (body.length <= SMALL_BYTES) return undefined;
+  // Raw values are often compressed already, and finding that out from all of them takes longer than sending them.
+  const middle = body.length >> 1;
+  if (typeof content !== "string" && body.length > SAMPLED_BYTES && !(await compress(body.subarray(middle, middle + 2 * SMALL_BYTES)))) return undefined;
   const smaller = await gzip(body);
   return smaller.length < body.length ? smaller : undefined;
 }

@@ -136,7 +136,7 @@ async function outputOf(handle: (transaction: Transaction) => unknown, encode: b
       send(topic, value, options = {}) {
         if (!open) throw new TypeError("the transaction is closed, because its handler has returned");
         onlyOptions(options, RECORD_OPTIONS);
-        output.push([topic, serialise(value, options, encode)]);
+        output.push([topic, serialise(value, options, encode).toString()]);
       },
     });
   } finally {

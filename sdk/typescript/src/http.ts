@@ -1,11 +1,13 @@
 // What the transport needs of an HTTP client, and how `fetch` provides it.
 
+import { concat } from "./bytes.js";
 import { IN_BROWSER, IN_WORKERD } from "./host.js";
 
 export interface HttpRequest {
   method: string;
   headers: Record<string, string>;
-  body: string | Uint8Array<ArrayBuffer> | undefined;
+  /** A list has its parts, which saves a copy. */
+  body: string | Uint8Array<ArrayBuffer> | Uint8Array[] | undefined;
 }
 
 /** Its body is read once, in one of three ways. */
@@ -68,7 +70,8 @@ export function fetchHttp(fetch: Fetch): Http {
     });
     aborted.catch(() => {});
     const send = async (): Promise<HttpResponse> => {
-      const response = await Promise.race([fetch(url, { ...request, ...uncached(), redirect: "manual", signal: controller.signal }), aborted]);
+      const body = Array.isArray(request.body) ? concat(request.body) : request.body;
+      const response = await Promise.race([fetch(url, { ...request, body, ...uncached(), redirect: "manual", signal: controller.signal }), aborted]);
       return {
         status: response.status,
         headers: response.headers,

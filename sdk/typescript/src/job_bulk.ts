@@ -1,8 +1,9 @@
 // Packs the jobs of `submitMany` into requests.
 
-import { byteLength, randomId } from "./bytes.js";
+import { randomId } from "./bytes.js";
 import { type JobOptions, type UniqueName, withJobHeaders } from "./job_options.js";
 import { checkIdempotencyKey, type WriteOptions } from "./lane.js";
+import { jsonBytes, type Serialised } from "./raw_values.js";
 import { serialise } from "./records.js";
 import { currentTrace } from "./trace.js";
 
@@ -14,7 +15,7 @@ const REQUEST_BYTES = 1_000_000;
 type BulkOptions<T> = WriteOptions & JobOptions<UniqueName<T>>;
 
 interface BulkRequest {
-  records: string[];
+  records: Serialised[];
   headers: Record<string, string>;
 }
 
@@ -36,11 +37,11 @@ async function* fullRequests<T>(values: Iterable<T> | AsyncIterable<T>, options:
   // The rest is for the number of the request.
   if (idempotencyKey.length > 240) throw new TypeError("the idempotencyKey of submitMany must have at most 240 characters");
   const trace = currentTrace();
-  let [records, bytes, count, index] = [[] as string[], 0, 0, 0];
+  let [records, bytes, count, index] = [[] as Serialised[], 0, 0, 0];
   const request = (): BulkRequest => ({ records, headers: { ...trace, "idempotency-key": `${idempotencyKey}-${count++}` } });
   for await (const value of values) {
     const record = serialise(value, withJobHeaders(options, options.unique?.(value, index++)), encode, {});
-    const own = byteLength(record) + 1;
+    const own = jsonBytes(record) + 1;
     if (records.length === REQUEST_JOBS || (records.length > 0 && REQUEST_BYTES < bytes + own)) {
       yield request();
       [records, bytes] = [[], 0];

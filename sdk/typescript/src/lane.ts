@@ -4,6 +4,7 @@
 import { randomId } from "./bytes.js";
 import { AuthError, PilgrimageError, UnavailableError } from "./errors.js";
 import { IN_BROWSER, IN_WORKERD } from "./host.js";
+import type { Serialised } from "./raw_values.js";
 import { type Position, type RecordOptions, serialise } from "./records.js";
 import type { Spread } from "./spread.js";
 import { after, afterCallers, soon } from "./time.js";
@@ -33,7 +34,7 @@ const IDEMPOTENCY_KEY = /^(?! )[ -~]{0,254}[!-~]$/;
 /** Where the records go. `T` is what a call returns. */
 export interface Destination<T> {
   /** Stores serialised records, and returns a value for each. */
-  append(records: string[], call: Call): Promise<T[]>;
+  append(records: Serialised[], call: Call): Promise<T[]>;
   valueAt(position: Position): T;
   /** Jobs have none, because a queue delivers those of one partition side by side. */
   spread?: Spread;
@@ -57,7 +58,7 @@ export class Write {
   readonly trace = currentTrace();
   readonly scope = currentScope();
   /** For a request of its own, whose headers have the trace context. That may then differ when a call is repeated under its key. */
-  readonly text: string;
+  readonly text: Serialised;
   /** For a shared request. It is missing if the call must go alone. */
   readonly sharedText: string | undefined;
   /** Equal for records that go to the same partition, and missing if any will do. */
@@ -71,8 +72,8 @@ export class Write {
     this.text = serialise(value, options, encode, {});
     this.placement = options.partition ?? options.key ?? undefined;
     // In workerd, a request that ends would take the calls of others with it.
-    if (key !== undefined || IN_WORKERD || this.text.length > RECORD_LENGTH) return;
-    this.sharedText = this.trace.traceparent ? serialise(value, options, encode, this.trace) : this.text;
+    if (key !== undefined || IN_WORKERD || typeof this.text !== "string" || this.text.length > RECORD_LENGTH) return;
+    this.sharedText = this.trace.traceparent ? serialise(value, options, encode, this.trace).toString() : this.text;
   }
 
   /** The call that stores it alone. */

@@ -4,7 +4,6 @@ import { randomId } from "./bytes.js";
 import { hasCode, PilgrimageError } from "./errors.js";
 import { pathOf } from "./options.js";
 import { longPoll } from "./polls.js";
-import { EXACT_VALUES } from "./records.js";
 import { type Duration, milliseconds, sleep, startText } from "./time.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
@@ -66,7 +65,7 @@ export class Member {
       session_timeout: `${this.#session}ms`,
     };
     const poll = (wait: number) => {
-      const call = { body: { ...body, wait: `${wait}ms` }, query: { decode }, headers: EXACT_VALUES, wait, timeout: this.#timeout, signal };
+      const call = { body: { ...body, wait: `${wait}ms` }, query: { decode }, headers: this.transport.pageHeaders(), wait, timeout: this.#timeout, signal };
       return this.transport.json<wire.Polled>("POST", `${this.#path}/poll`, call);
     };
     let page: wire.Polled;

@@ -11,7 +11,9 @@ export interface Incoming extends Emitter {
 
 export interface Outgoing extends Emitter {
   reusedSocket: boolean;
-  end(body: unknown): void;
+  setHeader(name: string, value: number): void;
+  write(part: Uint8Array): void;
+  end(body?: unknown): void;
   destroy(error?: Error): void;
 }
 

@@ -57,7 +57,11 @@ export function nodeHttp(agents: "own" | "global"): Http {
       // Some firewalls refuse a request that lacks one of these headers, which `fetch` sends too.
       request = module.request(url, { method, agent, headers: { accept: "*/*", "user-agent": "node", ...headers } }, (incoming) => resolve(responseOf(incoming)));
       if (agent && !request.reusedSocket) limitConnecting(request, name === "node:https" ? "secureConnect" : "connect");
-      request.on("error", (error: Error) => reject(failure(error))).end(body);
+      request.on("error", (error: Error) => reject(failure(error)));
+      if (!Array.isArray(body)) return request.end(body);
+      request.setHeader("content-length", body.reduce((length, part) => length + part.length, 0));
+      for (const part of body) request.write(part);
+      request.end();
     });
     const abort = () => {
       request?.destroy();

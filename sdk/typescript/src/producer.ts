@@ -1,10 +1,10 @@
 import { Backlog, Entry } from "./backlog.js";
-import { byteLength } from "./bytes.js";
 import { PilgrimageError, UnavailableError } from "./errors.js";
 import { Failures } from "./failures.js";
 import { type Context, currentContext, IN_WORKERD, nextPoll, POLL_INTERVAL } from "./host.js";
 import { integer, onlyOptions, pathOf } from "./options.js";
 import { keyHash } from "./partitioner.js";
+import { jsonBytes } from "./raw_values.js";
 import { type Position, RECORD_OPTIONS, type RecordOptions, serialise } from "./records.js";
 import { Sender } from "./sender.js";
 import { after, Condition, type Duration, milliseconds } from "./time.js";
@@ -100,7 +100,7 @@ export class Producer {
     const { key, partition } = options;
     const route = partition !== undefined ? ~Math.min(partition, 2 ** 31 - 1) : key == null ? undefined : keyHash(key);
     const context = currentContext();
-    const entry = new Entry(text, byteLength(text) + 1, ++this.#taken, route, context);
+    const entry = new Entry(text, jsonBytes(text) + 1, ++this.#taken, route, context);
     if (backlog.memory === 0) this.#producers.busy.add(this);
     const { lane, entries } = backlog.add(entry);
     if (this.#lingering?.context !== context) this.#lingerIn(context);

@@ -3,7 +3,6 @@ import { MessageWorker } from "./message_worker.js";
 import { Messages } from "./messages.js";
 import { type Camel, onlyOptions, pathOf, toCamel, toSnake } from "./options.js";
 import { release, Retry, shortened, Snooze, snooze } from "./outcomes.js";
-import { EXACT_VALUES } from "./records.js";
 import { type Duration, durationText, milliseconds, startText } from "./time.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
@@ -93,7 +92,7 @@ export class Queue extends Messages {
     onlyOptions(options, ["limit", "wait", "lock", "decode"]);
     const { limit = 1, wait = 0, lock, decode } = options;
     const body: wire.AcquireRequest = { max: limit, wait: durationText("wait", wait), lock: durationText("lock", lock) };
-    const call = { body, query: { decode }, headers: EXACT_VALUES, wait: milliseconds("wait", wait) };
+    const call = { body, query: { decode }, headers: this.#transport.pageHeaders(), wait: milliseconds("wait", wait) };
     return (await this.#transport.json<wire.Acquired>("POST", `${this.#path}/acquire`, call)).messages.map(acquiredMessage<T>);
   }
 

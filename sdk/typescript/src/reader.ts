@@ -1,7 +1,7 @@
 import { isBytes, keyBytes } from "./bytes.js";
 import { integer, onlyOptions, pathOf } from "./options.js";
 import { longPoll } from "./polls.js";
-import { deserialise, EXACT_VALUES, type StoredRecord } from "./records.js";
+import { deserialise, type StoredRecord } from "./records.js";
 import { startText } from "./time.js";
 import type { Transport } from "./transport.js";
 import type * as wire from "./wire.js";
@@ -41,7 +41,7 @@ export async function* read<T>(transport: Transport, topic: string, options: Rea
   const path = `${pathOf("topics", topic)}${within}/records`;
   const page = (from: string, wait: number) => {
     const query = { from, limit: PAGE_RECORDS, wait: wait ? `${wait}ms` : undefined, key: key && keyBytes(key), decode, redriven };
-    return transport.json<wire.RecordPage>("GET", path, { query, headers: EXACT_VALUES, wait, signal });
+    return transport.json<wire.RecordPage>("GET", path, { query, headers: transport.pageHeaders(), wait, signal });
   };
 
   let from = startText(options.start) ?? "earliest";

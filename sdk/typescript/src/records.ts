@@ -3,6 +3,7 @@
 import { exact, isBinary, isBytes, toBytes } from "./bytes.js";
 import { stringify } from "./json.js";
 import { integer } from "./options.js";
+import { BinaryRecord, RAW_BYTES_MIN, type Serialised } from "./raw_values.js";
 import { type Duration, durationText, isDate } from "./time.js";
 import { currentTrace, isTraceHeader } from "./trace.js";
 import type * as wire from "./wire.js";
@@ -57,7 +58,7 @@ export function headerPairs(headers: RecordOptions["headers"]): ReadonlyArray<re
 export const dueHeader = (delay: Duration | Date): wire.HeaderPair => (isDate(delay) ? ["deliver-at", delay.toISOString()] : ["deliver-after", durationText("delay", delay)!]);
 
 /** Serialises a record once, so that every retry sends the same bytes, whatever becomes of the arguments. `trace` adds headers. */
-export function serialise(value: unknown, options: RecordOptions, encode: boolean, trace = currentTrace()): string {
+export function serialise(value: unknown, options: RecordOptions, encode: boolean, trace = currentTrace()): Serialised {
   const { key, headers, delay, partition, timestamp } = options;
   const record: wire.NewRecord = {};
   if (value === TOMBSTONE) record.value = null;
@@ -77,8 +78,9 @@ export function serialise(value: unknown, options: RecordOptions, encode: boolea
   if (trace.traceparent && !own.some(([name]) => isTraceHeader(name))) record.headers = [...own, ...Object.entries(trace)];
   if (partition !== undefined) record.partition = integer("partition", partition, 0, 2 ** 31);
   if (timestamp !== undefined) record.timestamp = integer("timestamp", Number(timestamp), -8.64e15, 8.64e15);
-  // Base64 needs no escapes, and looking for them would take longer than writing it.
-  return isBinary(value) ? `{"value_base64":"${toBytes(value).toBase64()}${stringify(record).slice('{"value_base64":"'.length)}` : stringify(record);
+  if (!isBinary(value)) return stringify(record);
+  const [bytes, rest] = [toBytes(value), stringify(record).slice('{"value_base64":""'.length)];
+  return bytes.length < RAW_BYTES_MIN ? new BinaryRecord(bytes, rest).toString() : new BinaryRecord(new Uint8Array(bytes), rest);
 }
 
 /** A key of a response, which is bytes only if it is not UTF-8. */
@@ -100,7 +102,8 @@ function headerOf(name: string, text: string): [string, HeaderValue] {
 export function deserialise<T>(topic: string, record: wire.Record): StoredRecord<T> {
   const { partition, offset, timestamp, value_base64 } = record;
   let value = record.value;
-  if (value === undefined) value = Uint8Array.fromBase64(value_base64 ?? "");
+  // A raw value is copied, because callers must not get a part of a larger buffer.
+  if (value === undefined) value = isBytes(value_base64) ? new Uint8Array(value_base64) : Uint8Array.fromBase64(value_base64 ?? "");
   else if (value === null && value_base64 == null) value = TOMBSTONE;
   const rawHeaders = (record.headers ?? []).map(([name, text]) => headerOf(name, text));
   return { topic, partition, offset, timestamp, key: keyOf(record), value: value as T, headers: Object.fromEntries(rawHeaders), rawHeaders };

@@ -7,6 +7,7 @@ import { hasCode, PilgrimageError } from "./errors.js";
 import type { Failures } from "./failures.js";
 import { Flight } from "./flight.js";
 import { PARTIAL_WAIT } from "./lane.js";
+import { RecordList, type Serialised } from "./raw_values.js";
 import type { Position } from "./records.js";
 import type { Call, Transport } from "./transport.js";
 import type * as wire from "./wire.js";
@@ -18,8 +19,8 @@ const LOOKUP_INTERVAL = 60_000;
 const LOOKUP_TIMEOUT = 5000;
 
 /** The call that appends serialised records. Retries under the same key append nothing twice. */
-function appendCall(records: string[], key: string, encode: boolean): Call & Required<Pick<Call, "query" | "headers">> {
-  return { query: { encode }, headers: { "idempotency-key": key }, body: `{"records":[${records.join(",")}]}`, hasRecords: true };
+function appendCall(records: Serialised[], key: string, encode: boolean): Call & Required<Pick<Call, "query" | "headers">> {
+  return { query: { encode }, headers: { "idempotency-key": key }, body: new RecordList("records", records), hasRecords: true };
 }
 
 /** A partition has one request in flight, so retries cannot reorder the records of a key, nor hold up other partitions. */

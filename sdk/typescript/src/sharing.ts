@@ -6,6 +6,7 @@ import type { JobRoute } from "./job_options.js";
 import { postJobs } from "./job_route.js";
 import { Feeds } from "./job_feeds.js";
 import { pathOf } from "./options.js";
+import { RecordList, type Serialised } from "./raw_values.js";
 import { Recent } from "./recent.js";
 import type { Position } from "./records.js";
 import { Lane } from "./lane.js";
@@ -51,7 +52,7 @@ export class Sharing {
     return this.#publishes.get(`${queuePath} ${path} ${encode} ${token}`, () => {
       const spread = new Spread();
       const onResponse: Call["onResponse"] = (headers) => spread.onResponse(headers.get("pilgrimage-partition-count"));
-      const append = (records: string[], call: Call) => this.append(path, records, { ...asJobs(call, queuePath), token, query: { encode }, onResponse });
+      const append = (records: Serialised[], call: Call) => this.append(path, records, { ...asJobs(call, queuePath), token, query: { encode }, onResponse });
       return new Lane({ append, spread, valueAt: (position) => position }, this.transport);
     });
   }
@@ -59,13 +60,13 @@ export class Sharing {
   submits(to: JobTarget): Lane<string> {
     const { queuePath, topic, priority, encode, token, deadline } = to;
     return this.#submits.get(`${queuePath} ${pathOf("topics", topic)} ${priority} ${encode} ${deadline} ${token}`, () => {
-      const append = (records: string[], call: Call) => this.appendJobs(to, records, call, true);
+      const append = (records: Serialised[], call: Call) => this.appendJobs(to, records, call, true);
       return new Lane({ append, valueAt: (position) => jobId(topic, position), deadline }, this.transport);
     });
   }
 
   /** Stores jobs in one request, and returns their ids. With `mayFollow`, its response can also bring their endings. */
-  async appendJobs({ queuePath, topic, priority, encode, token, deadline }: JobTarget, records: string[], own: Call, mayFollow: boolean): Promise<string[]> {
+  async appendJobs({ queuePath, topic, priority, encode, token, deadline }: JobTarget, records: Serialised[], own: Call, mayFollow: boolean): Promise<string[]> {
     if (!priority && !this.transport.mayShare()) {
       const positions = await this.append(pathOf("topics", topic), records, { ...asJobs(own, queuePath), token, query: { encode } });
       return positions.map((position) => jobId(topic, position));
@@ -74,7 +75,7 @@ export class Sharing {
     const follows = mayFollow && this.transport.mayShare() && deadline >= FOLLOW_DEADLINE_MIN && this.#submitting < FOLLOWING_SUBMITS_MAX;
     const [wait, sentAt] = [follows ? waits.submitWait() : 0, performance.now()];
     const query = { topic: !priority && topic, priority, encode, wait: wait > 0 && `${wait}ms` };
-    const call: Call = { ...own, token, query, wait, body: `{"jobs":[${records.join(",")}]}`, hasRecords: true };
+    const call: Call = { ...own, token, query, wait, body: new RecordList("jobs", records), hasRecords: true };
     this.#submitting++;
     try {
       const response = await postJobs(this.transport, queuePath, call);
@@ -89,8 +90,8 @@ export class Sharing {
     return this.#waits.get(`${queuePath} ${topic} ${token}`, () => new Feeds(this.transport, queuePath, topic));
   }
 
-  async append(topicPath: string, records: string[], call: Call): Promise<Position[]> {
-    const body = `{"records":[${records.join(",")}]}`;
+  async append(topicPath: string, records: Serialised[], call: Call): Promise<Position[]> {
+    const body = new RecordList("records", records);
     return (await this.transport.json<wire.Produced>("POST", `${topicPath}/records`, { ...call, body, hasRecords: true })).records;
   }
 }

@@ -1,6 +1,6 @@
 // Requests, with credentials, timeouts, failover and retries.
 
-import { isBytes, toBytes, toText } from "./bytes.js";
+import { concat, isBytes, toBytes, toText } from "./bytes.js";
 import { compress, isLoopback } from "./compression.js";
 import { connectionError, NotFoundError, PilgrimageError, responseError, UnavailableError } from "./errors.js";
 import { isEventStream } from "./event_stream.js";
@@ -8,10 +8,12 @@ import { Gate } from "./gate.js";
 import { IN_WORKERD } from "./host.js";
 import { type HttpRequest, type HttpResponse, isSignalOfHost } from "./http.js";
 import { chooseHttp, type HttpChoice } from "./http_choice.js";
-import { parse, stringify } from "./json.js";
+import { stringify } from "./json.js";
 import { hasLines, Lines } from "./lines.js";
 import { onlyOptions, timeLimit } from "./options.js";
 import { PendingWrites } from "./pending_writes.js";
+import { parseResponse, RAW_VALUES, RecordList, refusesRawValues } from "./raw_values.js";
+import { EXACT_VALUES } from "./records.js";
 import { onAbort } from "./signals.js";
 import { after, type Duration, milliseconds, sleep, Stopwatch } from "./time.js";
 
@@ -38,7 +40,7 @@ export interface ClientOptions {
    */
   nodeHttp?: boolean | undefined;
   /**
-   * Whether concurrent calls share requests, and `submit` takes the route that also streams endings and checks the topic.
+   * Whether concurrent calls share requests, large binary values travel as raw bytes, and `submit` takes the route that also streams endings and checks the topic.
    * Default: yes in Node.js, unless the program has supplied, replaced or configured `fetch`, or has fake timers.
    */
   share?: boolean | undefined;
@@ -48,7 +50,7 @@ export interface Call {
   /** Parameters that are `undefined` or `false` are left out. */
   query?: Record<string, string | number | boolean | Uint8Array | undefined>;
   headers?: Record<string, string>;
-  /** An object, or JSON text. */
+  /** An object, a `RecordList`, or JSON text. */
   body?: object | string;
   /** Set if the body has records to store. It may then be compressed. */
   hasRecords?: boolean;
@@ -91,6 +93,13 @@ interface Reply {
   lines?: Lines;
 }
 
+/** A body as it is sent, and the headers that describe it and the response. */
+interface Content {
+  body: HttpRequest["body"];
+  format: Record<string, string>;
+}
+
+const RAW_PAGES = { ...EXACT_VALUES, accept: `${RAW_VALUES}, application/json` };
 const NO_BODY = new Uint8Array();
 const BACKOFF_MIN = 50;
 const BACKOFF_MAX = 2000;
@@ -140,6 +149,11 @@ export function queryString(query: Call["query"] = {}): string {
   return text;
 }
 
+async function compressed(content: Content): Promise<Content> {
+  const body = content.body && (await compress(Array.isArray(content.body) ? concat(content.body) : content.body));
+  return body ? { body, format: { ...content.format, "content-encoding": "gzip" } } : content;
+}
+
 function retryAfter(headers: Reply["headers"]): number {
   const text = headers.get("retry-after") ?? "0";
   return (/^\d+$/.test(text) ? Number(text) * 1000 : Math.max(Date.parse(text) - Date.now(), 0)) || 0;
@@ -157,6 +171,7 @@ export class Transport {
   readonly #permits = new Gate(SHORT_REQUESTS_MAX);
   /** The node in use. Any node serves any request, so it changes only after a failure. */
   #current = 0;
+  #refusesRawValues = false;
 
   constructor(urls: string | readonly string[], options: ClientOptions) {
     onlyOptions(options, ["token", "user", "password", "timeout", "retryFor", "closeTimeout", "compress", "onError", "fetch", "nodeHttp", "share"]);
@@ -204,6 +219,11 @@ export class Transport {
     return this.#options.share ?? this.#http.isPlain();
   }
 
+  /** For a read, a poll or an acquire. A client that shares nothing may talk to a mock, which knows only JSON. */
+  pageHeaders(): Record<string, string> {
+    return this.mayShare() ? RAW_PAGES : EXACT_VALUES;
+  }
+
   /** How long after its first attempt a request may still be under way. */
   get longestCall(): number {
     return this.retryFor + this.#timeout;
@@ -217,11 +237,10 @@ export class Transport {
 
   async json<T>(method: string, path: string, call: Call = {}): Promise<T> {
     const { what, status, body } = await this.send(method, path, call);
-    const text = toText(body);
     try {
-      return parse(text) as T;
+      return parseResponse(body) as T;
     } catch {
-      throw responseError(what, status, text);
+      throw responseError(what, status, toText(body));
     }
   }
 
@@ -257,12 +276,8 @@ export class Transport {
   }
 
   async #retry(method: string, path: string, call: Call, stopwatch: Stopwatch): Promise<Reply> {
-    const text = typeof call.body === "object" ? stringify(call.body) : call.body;
-    const compressed = text && call.hasRecords && this.#compress ? await compress(text) : undefined;
-    const body = compressed ?? text;
-    const format = this.#accepted();
-    if (text) format["content-type"] = "application/json";
-    if (compressed) format["content-encoding"] = "gzip";
+    const compresses = call.hasRecords && this.#compress;
+    let { body, format } = compresses ? await compressed(this.#content(call)) : this.#content(call);
     const retryFor = Math.min(call.retryFor ?? Infinity, this.retryFor);
     const timeLeft = () => (call.deadline ?? Infinity) - performance.now();
     let node = this.#current;
@@ -301,6 +316,11 @@ export class Transport {
       }
 
       const error = failed ? reply : responseError(reply.what, reply.status, toText(reply.body));
+      if (format["content-type"] === RAW_VALUES && refusesRawValues(error)) {
+        this.#refusesRawValues = true;
+        ({ body, format } = compresses ? await compressed(this.#content(call)) : this.#content(call));
+        continue;
+      }
       if (uncertain && error.outcome === "refused") error.outcome = "unknown";
       uncertain = error.outcome === "unknown";
       const backoff = Math.min(BACKOFF_MIN * 2 ** Math.floor(attempt / this.#urls.length), BACKOFF_MAX) * (1 - Math.random() / 2);
@@ -326,6 +346,14 @@ export class Transport {
     if (!(error instanceof PilgrimageError && error.retryable)) throw error;
     this.report(error);
     await sleep(BACKOFF_MAX / 2, signal);
+  }
+
+  #content({ body: given }: Call): Content {
+    const raw = given instanceof RecordList && !this.#refusesRawValues && this.mayShare() ? given.withRawValues() : undefined;
+    const body = raw ?? (given instanceof RecordList ? given.json() : typeof given === "object" ? stringify(given) : given);
+    const format = this.#accepted();
+    if (body) format["content-type"] = raw ? RAW_VALUES : "application/json";
+    return { body, format };
   }
 
   /** Browsers ignore this header, and choose the encodings themselves. */

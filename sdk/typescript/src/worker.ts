@@ -3,7 +3,7 @@ import { hasCode, PilgrimageError, withNeededVersion } from "./errors.js";
 import { integer } from "./options.js";
 import { Snooze } from "./outcomes.js";
 import { FEW_CONNECTIONS, longPoll } from "./polls.js";
-import { deserialise, EXACT_VALUES, type StoredRecord } from "./records.js";
+import { deserialise, type StoredRecord } from "./records.js";
 import { Renewals } from "./renewals.js";
 import { type Duration, durationText, soon } from "./time.js";
 import type { Call, Transport } from "./transport.js";
@@ -223,7 +223,7 @@ export abstract class Worker {
   async #exchange(max: number, wait: number, terms: JobTerms | undefined, batch: Held[]): Promise<wire.Acquired> {
     const { lock, decode, signal } = this.#options;
     const fields = JSON.stringify({ max, wait: `${wait}ms`, lock, ...terms }).slice(1, -1);
-    const call: Call = { body: `{${fields}}`, query: { decode }, headers: EXACT_VALUES, wait, signal, finishAttempt: true, isBounded: true, onResponse: this.noteLevel };
+    const call: Call = { body: `{${fields}}`, query: { decode }, headers: this.transport.pageHeaders(), wait, signal, finishAttempt: true, isBounded: true, onResponse: this.noteLevel };
     if (batch.length === 0) return this.transport.json<wire.Acquired>("POST", `${this.path}/acquire`, call);
     // The node commits them before it waits.
     for (const held of batch) this.renewals.delete(held);

@@ -15,6 +15,7 @@ from operator import attrgetter
 from . import _wire
 from ._errors import InvalidError, PilgrimageError, UnavailableError
 from ._partitioner import idempotency_key_for, partition_of
+from ._raw_values import Serialised, json_size
 
 MAX_BATCH_BYTES = 16 * 2**20
 _MAX_BATCH_RECORDS = 10_000
@@ -37,9 +38,9 @@ class Entry:
 
     __slots__ = ("_number", "_record", "_result", "_size", "_target")
 
-    def __init__(self, record: bytes, target: int | str | bytes | None) -> None:
+    def __init__(self, record: Serialised, target: int | str | bytes | None) -> None:
         self._record, self._target, self._number = record, target, 0
-        self._size = len(record) + _RECORD_OVERHEAD
+        self._size = json_size(record) + _RECORD_OVERHEAD
         self._result: _wire.Position | PilgrimageError | None = None
 
 
@@ -56,7 +57,7 @@ class Batch:
         self._parts: list[tuple[list[Entry], str | None]] = [(entries, None)]
         self._key = ""
 
-    def request(self, unique: Callable[[], str]) -> tuple[list[bytes], str] | None:
+    def request(self, unique: Callable[[], str]) -> tuple[list[Serialised], str] | None:
         """The records and the idempotency key of the next request, if there is one."""
         if not self._parts:
             return None

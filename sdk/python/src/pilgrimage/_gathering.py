@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from ._errors import PilgrimageError
+from ._raw_values import Serialised, plain_json
 from ._records import Draft
 from ._scopes import Signal
 from ._spread import Spread
@@ -48,7 +49,7 @@ class Write:
         self.partition: int | None = None
 
     def shared_record(self) -> bytes:
-        record = self.draft.encoded(self.trace)
+        record = plain_json(self.draft.encoded(self.trace))
         return record if self.partition is None else b'{"partition":%d,%b' % (self.partition, record[1:])
 
 
@@ -63,7 +64,7 @@ class Batch:
         self.leader: Write | None = None
         self.key, self.size = uuid.uuid4().hex, 0
         self.began: float | None = None
-        self.records: list[bytes] = []
+        self.records: list[Serialised] = []
         self.trace: dict[str, str] = {}
         self.uncertain = False
         self._sent: list[Write] = []

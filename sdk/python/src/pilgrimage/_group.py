@@ -12,6 +12,7 @@ from typing import Unpack
 from . import _wire
 from ._errors import PilgrimageError
 from ._handlers import LAST_TIMEOUT, POLL_WAIT, Runner, Stop, TaskRunner
+from ._raw_values import plain_json
 from ._records import (
     Record,
     RecordOptions,
@@ -46,7 +47,7 @@ class Transaction:
         """Adds a record to the transaction."""
         if not self._open:
             raise RuntimeError("a transaction cannot be used after its handler has returned")
-        self._records.append((topic, encode_record(value, options, self._encode)))
+        self._records.append((topic, plain_json(encode_record(value, options, self._encode))))
 
 
 class AsyncGroup:
@@ -146,7 +147,7 @@ class Member:
         }
         try:
             page: _wire.Polled = await self._transport.json(
-                "POST", f"{group._route}/poll", request, query={"decode": group._decode}, timeout=wait + self._timeout, until=self._runner.stopping
+                "POST", f"{group._route}/poll", request, query={"decode": group._decode}, extra_headers=self._transport.page_headers, timeout=wait + self._timeout, until=self._runner.stopping
             )
         except PilgrimageError as error:
             if error.code in _REJOIN:

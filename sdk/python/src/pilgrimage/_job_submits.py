@@ -11,6 +11,7 @@ from ._job_feeds import SHORT_WAIT, Feeds
 from ._job_info import job_id
 from ._job_lines import first_ids
 from ._job_options import Destination
+from ._raw_values import Serialised
 from ._records import Draft, decode_position, json_list
 from ._scopes import Scope
 from ._sender import append
@@ -61,8 +62,8 @@ def _renumber(error: PilgrimageError, stored: int) -> None:
         error.problem["record"] = stored + index
 
 
-def _full_requests(drafts: Iterable[Draft]) -> Iterator[list[bytes]]:
-    records: list[bytes] = []
+def _full_requests(drafts: Iterable[Draft]) -> Iterator[list[Serialised]]:
+    records: list[Serialised] = []
     size = 0
     for draft in drafts:
         if records and size + draft.size > _REQUEST_BYTES:
@@ -89,7 +90,7 @@ class _Submission:
         # It makes the node check a plain write as a submission.
         self._as_jobs = {"pilgrimage-queue": route.rpartition("/")[2]}
 
-    async def send(self, records: list[bytes], key: str, **options: Any) -> list[Any]:
+    async def send(self, records: list[Serialised], key: str, **options: Any) -> list[Any]:
         """Returns ids, or without sharing the positions of a plain write."""
         options["deadline"] = self._deadline
         may_share = self._transport.may_share

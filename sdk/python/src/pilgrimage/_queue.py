@@ -46,7 +46,7 @@ class AsyncQueueCalls(AsyncMessages):
     async def acquire(self, *, limit: int = 1, wait: Duration = 0, lock: Duration | None = None, decode: bool = False) -> list[Message]:
         """Takes up to `limit` messages, and waits up to `wait` for the first. Unlike `work`, it neither renews nor acknowledges them."""
         body, timeout = {"max": limit, **duration_fields(wait=wait, lock=lock)}, seconds(wait) + self._transport.timeout
-        acquired: _wire.Acquired = await self._transport.json("POST", f"{self._route}/acquire", body, query={"decode": decode}, timeout=timeout)
+        acquired: _wire.Acquired = await self._transport.json("POST", f"{self._route}/acquire", body, query={"decode": decode}, extra_headers=self._transport.page_headers, timeout=timeout)
         return [decode_message(message) for message in acquired["messages"]]
 
     async def accept(self, messages: Held) -> list[str]:

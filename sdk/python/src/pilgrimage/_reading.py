@@ -53,6 +53,7 @@ class Reader:
             "GET",
             self._route,
             query={"from": self._position, **self._query, "wait": duration_text(_FOLLOW_WAIT) if self._waits else None},
+            extra_headers=transport.page_headers,
             timeout=_FOLLOW_WAIT + transport.timeout if self._waits else None,
             until=(lambda: False) if self._waits else None,
         )

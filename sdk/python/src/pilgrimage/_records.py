@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple, TypedDict
 import msgspec
 
 from . import _wire
+from ._raw_values import RAW_BYTES_MIN, BinaryRecord, Serialised, json_size, split
 from ._time import Duration, duration_text, epoch_ms, time_text
 from ._trace import current_trace
 
@@ -123,7 +124,19 @@ def from_json(text: bytes) -> Any:
         return json.loads(text, parse_int=lambda digits: int(Decimal(digits)))
 
 
-def encode_record(value: object, options: RecordOptions, encode: bool) -> bytes:
+def from_response(body: bytes) -> Any:
+    """As `from_json`, but the `value_base64` of a page's record is the value itself if that came as raw bytes."""
+    if 0 not in body:
+        return from_json(body)
+    text, values = split(body)
+    page = from_json(text)
+    for record in page.get("records") or page["messages"]:
+        if isinstance(index := record.get("value_base64"), int):
+            record["value_base64"] = values[index]
+    return page
+
+
+def encode_record(value: object, options: RecordOptions, encode: bool) -> Serialised:
     """Serialises a record once, so that every retry sends the same bytes. It gets the current trace context."""
     return _joined(*_parts(value, options, encode), current_trace())
 
@@ -131,21 +144,26 @@ def encode_record(value: object, options: RecordOptions, encode: bool) -> bytes:
 class Draft:
     """A serialised record that can still get a trace context. One that `is_bound` has a key, or names its partition."""
 
-    __slots__ = ("_fields", "_plain", "is_bound", "rest", "size")
+    __slots__ = ("_fields", "_plain", "_raw", "is_bound", "rest", "size")
 
     def __init__(self, value: object, options: RecordOptions, encode: bool) -> None:
-        self._fields, self.rest = _parts(value, options, encode)
-        self._plain = _joined(self._fields, self.rest, None)
-        self.size, self.is_bound = len(self._plain), options.get("key") is not None or "partition" in self.rest
+        self._raw, self._fields, self.rest = _parts(value, options, encode)
+        self._plain = _joined(self._raw, self._fields, self.rest, None)
+        self.size, self.is_bound = json_size(self._plain), options.get("key") is not None or "partition" in self.rest
 
-    def encoded(self, trace: dict[str, str] | None) -> bytes:
-        return _joined(self._fields, self.rest, trace) if trace else self._plain
+    def encoded(self, trace: dict[str, str] | None) -> Serialised:
+        return _joined(self._raw, self._fields, self.rest, trace) if trace else self._plain
 
 
-def _parts(value: object, options: RecordOptions, encode: bool) -> tuple[bytes, _wire.NewRecord]:
+def _parts(value: object, options: RecordOptions, encode: bool) -> tuple[bytes | None, bytes, _wire.NewRecord]:
+    """A value that travels as raw bytes, the fields that are serialised already, and the others."""
     # Joined from pieces, because each use of the JSON encoder on a dict costs as much as the rest of a `send`.
+    raw = None
     if isinstance(value, _BINARY):
-        fields = b'"value_base64":%b' % msgspec.json.encode(memoryview(value))
+        if (view := memoryview(value)).nbytes < RAW_BYTES_MIN:
+            fields = b'"value_base64":%b' % msgspec.json.encode(view)
+        else:
+            raw, fields = bytes(value), b""
     elif value is None or (encode and isinstance(value, str)):
         # Alone, null would be a tombstone, and a string would be text, which a schema parses if it looks like JSON.
         fields = b'"value":%b,"value_base64":"%b"' % (text := to_json(value), b64encode(text))
@@ -161,13 +179,14 @@ def _parts(value: object, options: RecordOptions, encode: bool) -> tuple[bytes, 
     rest: _wire.NewRecord = {}
     if len(options) > ("key" in options):
         _add_options(rest, options)
-    return fields, rest
+    return raw, fields, rest
 
 
-def _joined(fields: bytes, rest: _wire.NewRecord, trace: dict[str, str] | None) -> bytes:
+def _joined(raw: bytes | None, fields: bytes, rest: _wire.NewRecord, trace: dict[str, str] | None) -> Serialised:
     if trace and all(str(name).lower() not in ("traceparent", "tracestate") for name, _ in rest.get("headers", ())):
         rest = {**rest, "headers": [*rest.get("headers", ()), *map(list, trace.items())]}
-    return b"{%b,%b" % (fields, to_json(rest)[1:]) if rest else b"{%b}" % fields
+    text = b"{%b,%b" % (fields, to_json(rest)[1:]) if rest else b"{%b}" % fields
+    return text if raw is None else BinaryRecord(raw, text[1:])
 
 
 def header_pairs(headers: Headers | None) -> list[tuple[str, str | bytes]]:
@@ -209,10 +228,12 @@ def _decode_header(name: str, value: str) -> tuple[str, str | bytes]:
     return name, value
 
 
-def json_list(records: Sequence[bytes], before: bytes = b"", after: bytes = b"") -> bytes:
+def json_list(records: Sequence[Serialised], before: bytes = b"", after: bytes = b"") -> bytes:
     """One join makes it with the text around it, because each copy of a large body costs about as much as encoding it."""
-    parts = [b","] * (2 * len(records) - 1)
+    parts: list[Any] = [b","] * (2 * len(records) - 1)
     parts[::2] = records
+    if BinaryRecord in map(type, records):
+        parts = [piece for part in parts for piece in (part.parts() if isinstance(part, BinaryRecord) else [part])]
     return b"".join([before, b"[", *parts, b"]", after])
 
 

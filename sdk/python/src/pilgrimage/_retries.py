@@ -21,6 +21,7 @@ class Findings:
     has_submitted: bool = False
     # Whether lines were seen to arrive at once. A proxy may hold back each response until it is complete.
     streams: bool = False
+    refuses_raw_values: bool = False
 
 
 @dataclass

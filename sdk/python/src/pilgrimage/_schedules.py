@@ -5,6 +5,7 @@ import uuid
 from typing import Unpack
 
 from . import _wire
+from ._raw_values import plain_json
 from ._records import Draft, Position, RecordOptions, decode_position, to_json
 from ._time import Duration, duration_text
 from ._transport import Transport, path
@@ -33,7 +34,7 @@ class AsyncSchedules:
         interval = None if every is None else duration_text(every)
         settings = to_json({"topic": topic, "cron": cron, "timezone": timezone, "every": interval, "missed": missed, "encode": encode})
         # With the caller's trace context, every future record would join that one trace.
-        body = b'{"record":' + Draft(value, options, encode).encoded(None) + b"," + settings[1:]
+        body = b'{"record":' + plain_json(Draft(value, options, encode).encoded(None)) + b"," + settings[1:]
         schedule: _wire.Schedule = await self._transport.json("PUT", path("schedules", name), body)
         return schedule
 

@@ -25,6 +25,7 @@ from ._batching import Batch, Buffer, Entry
 from ._bundles import Bundle
 from ._errors import PilgrimageError
 from ._forks import halt_if_inherited, new_thread
+from ._raw_values import Serialised
 from ._records import Position, decode_position, json_list
 from ._threads import PerProcess, finish
 from ._time import Duration, seconds
@@ -54,12 +55,12 @@ def _inside() -> Iterator[None]:
         _INSIDE.reset(token)
 
 
-async def append(transport: Transport, route: str, records: list[bytes], encode: bool, key: str, **options: Any) -> list[_wire.Position]:
+async def append(transport: Transport, route: str, records: list[Serialised], encode: bool, key: str, **options: Any) -> list[_wire.Position]:
     return (await append_counting(transport, route, records, encode, key, expected_offset=None, **options))[0]
 
 
 async def append_counting(
-    transport: Transport, route: str, records: list[bytes], encode: bool, key: str, *, expected_offset: int | None, **options: Any
+    transport: Transport, route: str, records: list[Serialised], encode: bool, key: str, *, expected_offset: int | None, **options: Any
 ) -> tuple[list[_wire.Position], str]:
     """Also returns the header that has the number of partitions."""
     body = json_list(records, b'{"records":', b"}")

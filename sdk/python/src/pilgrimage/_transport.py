@@ -24,7 +24,8 @@ from ._errors import (
 from ._forks import halt_if_inherited
 from ._http import Http, NoResponse, Request, Response, Stream
 from ._lifetime import Lifetime
-from ._records import from_json, to_json
+from ._raw_values import MEDIA_TYPE, refuses_raw_values, with_base64
+from ._records import from_json, from_response, to_json
 from ._retries import Attempts, Cluster
 from ._time import Duration, seconds
 
@@ -67,8 +68,8 @@ def _from_response(what: str, response: Response) -> PilgrimageError:
 
 def parse(response: Response) -> Any:
     try:
-        return None if response.status == 204 else from_json(response.content)
-    except ValueError:
+        return None if response.status == 204 else from_response(response.content)
+    except (ValueError, LookupError, AttributeError):
         raise from_status(f"{response.method} {response.url}", response.status, response.text) from None
 
 
@@ -95,6 +96,8 @@ class Transport:
         self.sleep, self.enter, self.access, self.may_share = http.sleep, http.enter, http.access, cluster.share
         self.urls, self.timeout, self.retry_for = cluster.urls, cluster.timeout, cluster.retry_for
         self.lifetime = lifetime or Lifetime()
+        # For a read, a poll or an acquire. A client that shares nothing may talk to a mock, which knows only JSON.
+        self.page_headers = {"accept": f"{MEDIA_TYPE}, application/json"} if cluster.share else {}
 
     @property
     def closed(self) -> bool:
@@ -149,6 +152,15 @@ class Transport:
             if not (token := page.get("next_page_token")):
                 return items
 
+    def _encoded(self, records: bytes) -> tuple[bytes, dict[str, str]]:
+        """A body with records as it is sent, and the headers that describe it."""
+        if not self.may_share or self.findings.refuses_raw_values:
+            records = with_base64(records)
+        headers = {"content-type": MEDIA_TYPE if 0 in records else "application/json"}
+        if self._cluster.compress and (smaller := compressed(records)):
+            return smaller, headers | {"content-encoding": "gzip"}
+        return records, headers
+
     async def request(
         self,
         method: str,
@@ -177,17 +189,16 @@ class Transport:
 
         A `deadline`, by the monotonic clock, replaces `retry_for`, and also ends an attempt that is under way.
         A `movable` write that a node has refused gets a new idempotency key, and with it another partition.
-        A body that `has_records` may be compressed. A `query` that is a function is called for each attempt.
+        A body that `has_records` may have raw values, and may be compressed. A `query` that is a function is called for each attempt.
         `gives_up` sees each failure, and can end the retries. An `admitted` call is inside `writing`. It gets one attempt in any case, and more while `close` waits.
         An `uncertain` request may have had its effect already. `send` makes an attempt in another way. `observe` sees each response.
         The first attempt of a `shared` write ends soon after one partition has stored its records.
         """
         content = body if body is None or isinstance(body, bytes) else to_json(body)
-        headers = {} if content is None else {"content-type": "application/json"}
-        headers["accept-encoding"] = "gzip" if self._cluster.compress else "identity"
-        if has_records and self._cluster.compress and content and (smaller := compressed(content)):
-            content, headers["content-encoding"] = smaller, "gzip"
-        headers.update({**(trace or {}), **(extra_headers or {})})
+        records, content_headers = content, {} if content is None else {"content-type": "application/json"}
+        if has_records and records:
+            content, content_headers = self._encoded(records)
+        headers = {"accept-encoding": "gzip" if self._cluster.compress else "identity", **(trace or {}), **(extra_headers or {})}
         if idempotency_key is not None:
             headers["idempotency-key"] = idempotency_key
         if shared and not uncertain:
@@ -206,7 +217,7 @@ class Transport:
                 # Long polls, heartbeats and acknowledgements have timeouts of their own, and wait for no turn.
                 async with self._http.turn(attempts.limit(deadline, began)) if timeout is None else nullcontext():
                     url, target = attempts.begin(), _target(route, query() if callable(query) else query)
-                    response = await (send or self._http.send)(Request(method, url, target, content, headers, attempts.limit(deadline, time.monotonic()), shared))
+                    response = await (send or self._http.send)(Request(method, url, target, content, content_headers | headers, attempts.limit(deadline, time.monotonic()), shared))
             except NoResponse as failure:
                 error = _from_failure(f"{method} {url}{route}", failure)
             else:
@@ -219,6 +230,10 @@ class Transport:
                         log.warning("%s %s: %s", method, route, warning)
                     return response
                 error, retry_after = _from_response(f"{method} {url}{route}", response), response.headers.get("retry-after", "")
+                if records and content_headers["content-type"] == MEDIA_TYPE and refuses_raw_values(error):
+                    self.findings.refuses_raw_values = admitted = True
+                    content, content_headers = self._encoded(records)
+                    continue
             pause = attempts.failed(error, time.monotonic() - began, float(retry_after) if retry_after.isdecimal() else 0, random.random())
             if (gives_up is not None and gives_up(error)) or pause is None or (deadline is not None and deadline <= time.monotonic() + pause):
                 raise error

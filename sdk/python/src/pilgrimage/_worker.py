@@ -217,7 +217,7 @@ class Worker:
     def _post_acquire(self, request: _wire.AcquireRequest, verdicts: Verdicts, timeout: float, **options: Any) -> _wire.Acquired:
         body = with_field(to_json(request), b"acknowledge", acknowledgement(verdicts, [])) if verdicts else request
         acquired: _wire.Acquired = finish(
-            self._transport.json("POST", f"{self._route}/acquire", body, query={"decode": self._decode}, timeout=POLL_WAIT + timeout, **options)
+            self._transport.json("POST", f"{self._route}/acquire", body, query={"decode": self._decode}, extra_headers=self._transport.page_headers, timeout=POLL_WAIT + timeout, **options)
         )
         return acquired
 

@@ -7,6 +7,7 @@ from typing import Any
 
 from ._errors import PilgrimageError
 from ._gathering import ALONE, Batch, Lane, Write
+from ._raw_values import Serialised
 from ._records import Draft, Position, decode_position
 from ._scopes import Scope
 from ._sender import append_counting
@@ -41,7 +42,7 @@ async def publish(transport: Transport, topic: str, draft: Draft, encode: bool, 
     route = path("topics", topic)
     scope = await transport.enter()
 
-    async def send(records: list[bytes], **options: Any) -> list[Any]:
+    async def send(records: list[Serialised], **options: Any) -> list[Any]:
         count = ""
         try:
             positions, count = await append_counting(transport, route, records, encode, expected_offset=expected_offset, **options)
