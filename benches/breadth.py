@@ -14,7 +14,8 @@ A gap between two interfaces, or between two sizes, is work that can be removed.
 | `tasks` | Submits all as tasks, runs them with eight handlers in the same process, and reads their results |
 
 A value is an array of small JSON objects, or random bytes. The clients' time leaves out their start, but that of the command
-includes it. The command has no worker for jobs, and only Python and TypeScript have tasks. A task's argument is always JSON.
+includes it. For `publish`, `job` and `tasks`, the command runs once for each record, and its jobs have a worker whose time is left out.
+It takes a job's value as an argument, which must be JSON of at most 100 kB. Rust has no tasks. A task's argument is always JSON.
 """
 
 import base64
@@ -23,11 +24,13 @@ import os
 import resource
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
 from harness import (
     REPOSITORY,
+    Api,
     Figures,
     Node,
     Parser,
@@ -44,14 +47,9 @@ LOAD = REPOSITORY / "benches/breadth_load"
 # The most records of each feature. All of them together have at most TOTAL_BYTES.
 COUNTS = {"write": 100_000, "publish": 2000, "read": 100_000, "group": 100_000, "queue": 5000, "job": 1000, "tasks": 5000}
 TOTAL_BYTES = 50_000_000
-INTERFACES = {
-    "http": {"write", "publish", "read", "group"},
-    "command": {"write", "read", "group", "queue"},
-    "python": set(COUNTS),
-    "asyncio": set(COUNTS),
-    "typescript": set(COUNTS),
-    "rust": set(COUNTS) - {"tasks"},
-}
+INTERFACES = ["http", "command", "python", "asyncio", "typescript", "rust"]
+COMMAND_RUNS = 20
+ARGUMENT_BYTES = 100_000
 TOPIC = "records"
 
 # Takes a node, a feature, a count, and a file with the value, whose suffix is its kind. Returns the client's CPU seconds.
@@ -74,20 +72,49 @@ def run_load(command: list[object], variables: dict[str, str], node: Node, featu
     return float(run(*command, feature, node.url, count, file, **variables))
 
 
+def answer_jobs(node: Node, count: int) -> None:
+    api = Api(node.port)
+    for _ in range(count):
+        [job] = api.call("POST", f"/v1/queues/{TOPIC}/acquire", {"wait": "60s"})["messages"]
+        result = {"token": job["token"], "id": "{topic}:{partition}:{offset}:{timestamp}".format(**job), "value": 1}
+        api.call("POST", f"/v1/queues/{TOPIC}/acknowledge", {"complete": [result]})
+
+
 def run_command(node: Node, feature: str, count: int, file: Path) -> float:
-    lines = node.directory / "input"
-    if feature == "write":
-        lines.write_text(f"{json.dumps(record_of(file))}\n" * count)
+    lines, runs = node.directory / "input", count if feature in ("publish", "job", "tasks") else 1
+    if feature in ("write", "publish"):
+        lines.write_text(f"{json.dumps(record_of(file))}\n" * (count // runs))
+    produce, submit = ["produce", TOPIC, "--format=ndjson", f"--file={lines}"], ["job", "submit", TOPIC, "--format=json", "--wait=1m"]
     arguments = {
-        "write": ["produce", TOPIC, "--format=ndjson", f"--file={lines}"],
+        "write": produce,
+        "publish": produce,
         "read": ["consume", f"--topic={TOPIC}", "--format=raw"],
         "group": ["consume", f"--topic={TOPIC}", "--format=raw", "--group=readers"],
         "queue": ["consume", "--format=raw", f"--group={TOPIC}", "--queue"],
+        "job": submit,
+        "tasks": [*submit, "--task=length"],
     }[feature]
-    before = resource.getrusage(resource.RUSAGE_CHILDREN)
-    run("sh", "-c", '"$@" >/dev/null', "sh", node.build, f"--url={node.url}", *arguments, HOME=str(node.directory))
-    after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    with ThreadPoolExecutor(1) as pool:
+        if feature in ("job", "tasks"):
+            arguments.append(f'{{"value":{file.read_text()}}}')
+            pool.submit(answer_jobs, node, count)
+        before = resource.getrusage(resource.RUSAGE_CHILDREN)
+        for _ in range(runs):
+            run("sh", "-c", 'exec "$@" >/dev/null', "sh", node.build, f"--url={node.url}", *arguments, HOME=str(node.directory))
+        after = resource.getrusage(resource.RUSAGE_CHILDREN)
     return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
+
+
+def count_for(interface: str, feature: str, count: int, file: Path) -> int:
+    """How many of `count` records an interface runs: none if it lacks the feature."""
+    match interface, feature:
+        case "rust", "tasks":
+            return 0
+        case "command", "job" | "tasks" if file.suffix != ".json" or ARGUMENT_BYTES < file.stat().st_size:
+            return 0
+        case "command", "publish" | "job" | "tasks":
+            return min(count, COMMAND_RUNS)
+    return count
 
 
 def turn(build: str, client: Client, feature: str, count: int, file: Path) -> Figures:
@@ -118,9 +145,10 @@ def clients(names: list[str], project: Path, rust: str | None) -> dict[str, Clie
 
 def main() -> None:
     parser = Parser(__doc__, rounds=1, cases=COUNTS)
-    parser.add_argument("--interfaces", nargs="+", choices=list(INTERFACES), default=list(INTERFACES), help="default: all")
+    parser.add_argument("--interfaces", nargs="+", choices=INTERFACES, default=INTERFACES, help="default: all")
     parser.add_argument("--sizes", type=positive, nargs="+", default=[100, 1_000_000], help="of a value, in bytes; default: %(default)s")
     parser.add_argument("--values", nargs="+", choices=["json", "bytes"], default=["json", "bytes"], help="default: both")
+    parser.add_argument("--percent", type=positive, default=100, help="of the usual number of records; default: %(default)s")
     parser.add_argument("--rust", type=program, metavar="PROGRAM", help="the build of benches/breadth_load/client.rs; without it, Rust is left out")
     args = parser.begin()
     builds = named(args.builds)
@@ -130,12 +158,12 @@ def main() -> None:
             for kind in args.values:
                 (file := project / f"value.{kind}").write_bytes(value_of(kind, size))
                 for feature in (case for case in args.cases if (case, kind) != ("tasks", "bytes")):
-                    count = min(COUNTS[feature], max(TOTAL_BYTES // size, 1))
+                    count = max(min(COUNTS[feature], TOTAL_BYTES // size) * args.percent // 100, 1)
                     sides: Sides = {
-                        name if len(builds) == 1 else f"{build_name}, {name}": partial(turn, build, client, feature, count, file)
+                        name if len(builds) == 1 else f"{build_name}, {name}": partial(turn, build, client, feature, own, file)
                         for name, client in chosen.items()
                         for build_name, build in builds.items()
-                        if feature in INTERFACES[name]
+                        if (own := count_for(name, feature, count, file))
                     }
                     if sides:
                         compare(f"{feature}: {count:,} of {size:,} B, {kind}", sides, args.rounds, ratios=False)
