@@ -14,11 +14,17 @@ const BUTTONS: &str =
 const FIXED_SETTINGS: &str = "return document.querySelectorAll('dialog :is([name=partitions], [name=timestamp_type])').length";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mirror_shows_its_origin_and_offers_no_write_until_its_move() {
+async fn a_mirror_shows_its_origin_and_its_stop_and_offers_no_write_until_its_move() {
     let node = Node::start().await;
     let (api, browser) = (Caller::anonymous(&node), Browser::start().await);
     let origin = json!({"origin": {"cluster_id": CLUSTER, "topic_id": "abc"}});
-    api.put("/v1/topics/t/mirror", origin).await.expect(201);
+    let id = api.put("/v1/topics/t/mirror", origin).await.field("id");
+    let stopped = json!({"state": "stopped", "lag": 7, "cause": CLUSTER});
+    let reports = json!({"reports": [{"topic": "t", "id": id, "partitions": [stopped]}]});
+    api.post("/v1/mirror-reports", reports).await.success();
+    let skipped = json!({"partition": 0, "kind": "unstorable", "first": 3, "last": 4});
+    let noted = api.post("/v1/topics/t/mirror/changes", json!({"changes": [skipped]}));
+    noted.await.success();
     let page = format!("{}/#/topics/t", node.url());
 
     browser.open(&page).await;
@@ -26,6 +32,10 @@ async fn a_mirror_shows_its_origin_and_offers_no_write_until_its_move() {
     says(&browser, ".mirror p", &text).await;
     let command = "pilgrimage mirror move --topic t";
     browser.find(".mirror .code", Some(command)).await;
+    let cause = format!("Partition 0 is stopped: {CLUSTER}");
+    says(&browser, ".mirror-report .notice.error", &cause).await;
+    browser.click(".mirror-copy summary", None).await;
+    browser.find(".mirror-copy td", Some("7")).await;
     says(&browser, ".messages .notice p", "They appear once").await;
     assert_eq!(browser.run(BUTTONS).await, json!(["Browse", "Live tail"]));
     browser.click(".tabs a", Some("Settings")).await;
@@ -38,6 +48,10 @@ async fn a_mirror_shows_its_origin_and_offers_no_write_until_its_move() {
     browser.open("about:blank").await;
     browser.open(&page).await;
     browser.find(".toolbar button", Some("Publish")).await;
+    browser
+        .click(".mirror-changes:not([hidden]) summary", None)
+        .await;
+    browser.find(".mirror-changes td", Some("3 to 4")).await;
     let notice = "return document.querySelector('.mirror') !== null";
     assert_eq!(browser.run(notice).await, false);
     browser.click(".tabs a", Some("Settings")).await;
