@@ -9,11 +9,22 @@ import zlib
 from pathlib import Path
 from typing import Any
 
+from confluent_kafka import KafkaError
 from drivers import tool
-from harness import Kafka, Node, equal, free_address, main, numbered, properties, run
+from harness import (
+    TIMEOUT,
+    Kafka,
+    Node,
+    equal,
+    free_address,
+    main,
+    numbered,
+    properties,
+    run,
+)
 from relay import Edit, Relay
 from scenarios import NOW
-from sides import EAGER, Pair, same_records, says
+from sides import EAGER, Pair, same_records, says, send
 from wire import NO_ID
 
 FETCH = 1
@@ -178,6 +189,49 @@ def each_option_goes_past_its_own_records_and_notes_them(pair: RelayedPair) -> N
     equal([(it["kind"], it["first"], it["last"]) for it in changes], [("unstorable", 3, 3), ("timestamp", 1, 1)])
 
 
+def first_report(pair: Pair, topic: str) -> dict[str, Any]:
+    return next((it for report in pair.node.get(f"/v1/mirror-reports?topic={topic}")["reports"] for it in report["partitions"]), {})
+
+
+def a_stopped_partition_follows_its_lag_and_a_second_command(pair: RelayedPair) -> None:
+    pair.old.create("twice", 2)
+    pair.old.write("twice", [{"key": b"k" * 70_000}], partition=0)
+    following = pair.start("run twice")
+    following.wait_for("the stop", lambda: first_report(pair, "twice").get("state") == "stopped")
+    pair.old.write("twice", numbered(0, 9), partition=0)
+    following.wait_for("the lag", lambda: first_report(pair, "twice").get("lag") == 10)
+    pair.mirror("run twice --until-caught-up --skip-unstorable")
+    pair.old.write("twice", ["later"], partition=0)
+    following.wait_for("the next record", lambda: pair.new.ends("twice") == [11, 0])
+    following.interrupt()
+
+
+def a_right_that_comes_back_ends_no_copy(pair: RelayedPair) -> None:
+    following = pair.start(f"run {written(pair, 'revoked')}")
+    pair.follows(following, "revoked")
+
+    def deny(response: Any) -> None:
+        response["Responses"][0]["Partitions"][0].update(ErrorCode=KafkaError.TOPIC_AUTHORIZATION_FAILED, Records=b"")
+
+    with pair.relay.changing(FetchResponse=deny):
+        following.wait_for("the cause", lambda: "may not read" in following.progress().get("failure", ""))
+    pair.old.write("revoked", ["after"])
+    pair.follows(following, "revoked")
+    following.interrupt()
+
+
+def a_wait_at_an_open_transaction_is_no_progress(pair: RelayedPair) -> None:
+    following, producer = pair.start(f"run {written(pair, 'held')}"), pair.old.transactor()
+    pair.follows(following, "held")
+    producer.begin_transaction()
+    send(producer, "held", ["undecided"])
+    following.wait_for("the cause", lambda: "transaction" in first_report(pair, "held").get("cause", ""))
+    assert first_report(pair, "held")["idle_ms"] > 90_000
+    producer.commit_transaction(TIMEOUT)
+    following.wait_for("the recovery", lambda: first_report(pair, "held")["state"] == "copying")
+    following.interrupt()
+
+
 def origins() -> None:
     RelayedPair().check(
         check_notices_a_leader_that_it_cannot_reach,
@@ -191,6 +245,9 @@ def origins() -> None:
         configs_of_other_products_are_copied,
         old_formats_and_a_gap_at_the_end_are_read,
         each_option_goes_past_its_own_records_and_notes_them,
+        a_stopped_partition_follows_its_lag_and_a_second_command,
+        a_right_that_comes_back_ends_no_copy,
+        a_wait_at_an_open_transaction_is_no_progress,
     )
 
 

@@ -197,7 +197,14 @@ fn rules_of(user: &str, acls: &[&AclBinding], omissions: &mut Omissions) -> Vec<
             .starts_with("User:")
             .then(|| translate(deny, deny.operation))
         {
-            Some(Ok(rule)) => rules.push(rule),
+            Some(Ok(rule)) => {
+                rules.push(rule);
+                if deny.operation == DESCRIBE && matches!(deny.resource_type, TOPIC | GROUP) {
+                    rules.extend([READ, WRITE].into_iter().flat_map(|it| translate(deny, it)));
+                    let why = "it also denies reading and writing here, because Kafka's clients can do neither without DESCRIBE";
+                    omissions.add(deny, why);
+                }
+            }
             Some(Err(why)) => {
                 omissions.add(deny, why);
                 lost.push(deny);

@@ -231,3 +231,21 @@ fn a_principal_becomes_a_user_only_under_its_own_name_or_a_chosen_one() {
         assert!(refusal.contains(words), "{refusal}");
     }
 }
+
+#[test]
+fn a_topic_that_kafkas_clients_cannot_find_stays_closed_over_http() {
+    let acls = [
+        acl(ALLOW, "User:ada", ALL, "a+"),
+        acl(DENY, "User:ada", DESCRIBE, "ab"),
+    ];
+    let mut rights = Rights::default();
+    for rule in &export(&acls, &[]).unwrap().acls {
+        rights.add(rule);
+    }
+    for operation in [READ, WRITE] {
+        assert_eq!(
+            ["ab", "ac"].map(|it| we_allow(&rights, operation, it)),
+            [false, true]
+        );
+    }
+}

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::Instant;
 
 use super::partition::Phase;
 use super::{Copier, Done, Event, Id};
@@ -180,7 +179,8 @@ impl Copier {
                     (self.records + appended.records, self.bytes + bytes as u64);
                 let is_late_start = cursor.is_late_start();
                 cursor.on_appended(appended.end);
-                (copy.appended_at, copy.failing, copy.skipped) = (Some(Instant::now()), None, None);
+                (copy.end, copy.skipped) = (Some(appended.end), None);
+                copy.progress();
                 match is_late_start {
                     true => self.verify_again(id),
                     false => self.queue(id, false),
@@ -191,10 +191,11 @@ impl Copier {
             (Err(NotStored::Node(error)), _) => match error.code() {
                 // Another instance is at work, or the response to an earlier append was lost.
                 Some(Code::OffsetMismatch) => {
-                    (copy.appended_at, copy.failing) = (Some(Instant::now()), None);
+                    copy.progress();
                     self.verify_again(id);
                 }
-                Some(Code::InvalidRecord | Code::Forbidden) => self.stop(id, error),
+                Some(Code::InvalidRecord) => self.stop(id, error),
+                Some(Code::Forbidden) => self.deny(id, error),
                 _ if error.status() == Some(413) => {
                     self.stop(id, format!("a batch cannot be stored: {error}"));
                 }

@@ -101,6 +101,8 @@ pub struct Copier {
     /// None before the first survey that succeeds.
     surveyed_at: Option<Instant>,
     next_survey: Instant,
+    /// When the ends of the stopped partitions are next compared.
+    next_recheck: Instant,
     /// Since when surveys fail, and why the last one did.
     failing: Option<(Instant, String)>,
     brokers: BTreeMap<i32, Address>,
@@ -143,6 +145,7 @@ impl Copier {
             mode,
             surveyed_at: None,
             next_survey: Instant::now(),
+            next_recheck: Instant::now(),
             failing: None,
             brokers: BTreeMap::new(),
             topics: BTreeMap::new(),
@@ -225,6 +228,18 @@ impl Copier {
             (copy.phase, copy.failing) = (Phase::Stopped(why.to_string()), None);
             self.events.extend(copy.why_stopped().map(Event::Stopped));
             self.reporter.hurry();
+        }
+    }
+
+    /// A right that the copy has had may come back, as when ACLs are replaced.
+    fn deny(&mut self, id: Id, why: impl ToString) {
+        match self
+            .copies
+            .get(&id)
+            .is_some_and(|it| it.progressed_at.is_some())
+        {
+            true => self.retry(id, why),
+            false => self.stop(id, why),
         }
     }
 

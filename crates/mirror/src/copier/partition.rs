@@ -42,8 +42,12 @@ pub(super) struct Copy {
     pub(super) lag: Option<u64>,
     /// When a fetch last found nothing new.
     pub(super) fetched_at: Option<Instant>,
-    /// When records were last appended.
-    pub(super) appended_at: Option<Instant>,
+    /// When the copy last advanced, or was found to be complete.
+    pub(super) progressed_at: Option<Instant>,
+    /// Since when it waits at an open transaction.
+    pub(super) held_since: Option<Instant>,
+    /// Where the copy ends, as far as this command knows.
+    pub(super) end: Option<u64>,
     /// When the last fetch of new records since its ends were compared was sent, if that named no topic id.
     pub(super) asked_by_name_at: Option<Instant>,
     /// Offsets that Kafka has deleted, and that the next append skips.
@@ -65,12 +69,19 @@ impl Copy {
             held_back: 0,
             lag: None,
             fetched_at: None,
-            appended_at: None,
+            progressed_at: None,
+            held_since: None,
+            end: None,
             asked_by_name_at: None,
             skipped: None,
             empty: None,
             failing: None,
         }
+    }
+
+    /// Notes that the copy has advanced, or is complete.
+    pub(super) fn progress(&mut self) {
+        (self.progressed_at, self.held_since, self.failing) = (Some(Instant::now()), None, None);
     }
 
     /// Notes why it does not advance.

@@ -20,6 +20,8 @@ const SOON: Duration = Duration::from_secs(1);
 const SILENCE_MS: u64 = 60_000;
 /// An election, or a pause for a quota, is over sooner.
 const LASTING_FAILURE: Duration = Duration::from_secs(30);
+/// Kafka aborts a transaction after a minute by default.
+const LASTING_TRANSACTION: Duration = Duration::from_secs(90);
 const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The partitions of a topic that are sent with their cause, for each state.
 const CAUSES: usize = 10;
@@ -173,21 +175,32 @@ impl Copier {
             .failing
             .as_ref()
             .filter(|it| LASTING_FAILURE < it.0.elapsed());
+        let is_held = copy
+            .held_since
+            .is_some_and(|it| LASTING_TRANSACTION < it.elapsed());
         let (state, cause) = match (&copy.phase, failing) {
-            (Phase::Stopped(why), _) => (MirrorState::Stopped, Some(why)),
+            (Phase::Stopped(why), _) => (MirrorState::Stopped, Some(why.clone())),
             // While no survey succeeds, a partition is not tried again, and its own cause is out of date.
             (_, Some((_, why))) => (
                 MirrorState::Retrying,
-                Some(self.failing.as_ref().map_or(why, |it| &it.1)),
+                Some(self.failing.as_ref().map_or(why, |it| &it.1).clone()),
             ),
-            (_, None) => (MirrorState::Copying, None),
+            _ if is_held => {
+                let why = format!(
+                    "it waits at offset {} for a transaction that is still open at Kafka",
+                    copy.origin_end
+                );
+                (MirrorState::Retrying, Some(why))
+            }
+            _ => (MirrorState::Copying, None),
         };
-        let progressed_at = copy.fetched_at.max(copy.appended_at);
         PartitionReport {
             state,
             lag: copy.lag,
-            idle_ms: progressed_at.and_then(|it| it.elapsed().as_millis().try_into().ok()),
-            cause: cause.cloned(),
+            idle_ms: copy
+                .progressed_at
+                .and_then(|it| it.elapsed().as_millis().try_into().ok()),
+            cause,
         }
     }
 }

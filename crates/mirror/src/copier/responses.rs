@@ -57,7 +57,7 @@ impl Copier {
             );
             match (why, response) {
                 (Some(why), _) if code == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
-                    self.stop(id, why)
+                    self.deny(id, why)
                 }
                 (Some(why), _) => self.retry(id, why),
                 (None, response) => {
@@ -142,6 +142,10 @@ impl Copier {
         }
         if append.is_none() && end <= cursor.next() {
             (copy.fetched_at, copy.failing) = (Some(Instant::now()), None);
+            match copy.held_back {
+                0 => copy.progress(),
+                _ => _ = copy.held_since.get_or_insert_with(Instant::now),
+            }
         }
         Ok(append.map_or(Next::FetchFirst, Next::Append))
     }

@@ -16,6 +16,8 @@ use pilgrimage_kafka_wire::ErrorCode;
 
 /// How long Kafka must not list a topic before its copy stops. A restarted broker lists none at first.
 const MISSING_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often it looks at the lag of a stopped partition, and whether another command has taken it further.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Copier {
     pub(super) fn begin_survey(&mut self) {
@@ -154,7 +156,12 @@ impl Copier {
 
     /// Asks both sides for the ends of the partitions that wait for that, and trims the gap before a late start.
     fn begin_sync(&mut self, mut surveyor: Box<Surveyor>, metadata: Metadata) {
-        let unsynced = (self.copies.iter()).filter(|it| matches!(it.1.phase, Phase::Unsynced));
+        let rechecks = self.next_recheck <= Instant::now();
+        if rechecks {
+            self.next_recheck = Instant::now() + RECHECK_INTERVAL;
+        }
+        let unsynced = (self.copies.iter())
+            .filter(|it| matches!(it.1.phase, Phase::Unsynced) || (rechecks && it.1.is_stopped()));
         let (ids, partitions): (Vec<_>, Vec<_>) =
             (unsynced.map(|(id, it)| (*id, (it.pair.clone(), it.index)))).unzip();
         if ids.is_empty() {
@@ -196,8 +203,9 @@ impl Copier {
             let leader = topic.and_then(|it| it.leaders.get(copy.index as usize));
             let ((here, origin), leader) = match (ends, leader) {
                 (Ok(ends), Some(leader)) => (ends, *leader),
+                _ if copy.is_stopped() => continue,
                 (Err(error), _) if is_denial(&error) => {
-                    self.stop(id, error);
+                    self.deny(id, error);
                     continue;
                 }
                 (ends, _) => {
@@ -213,6 +221,9 @@ impl Copier {
                     .end
                     .saturating_sub(here.end.max(origin.offsets.start)),
             );
+            if copy.end.replace(here.end) == Some(here.end) && copy.is_stopped() {
+                continue;
+            }
             copy.skipped =
                 (origin.deleted_before_copy(&here)).filter(|_| self.mode.allowed().skip_deleted);
             let cursor = match copy.skipped {
