@@ -422,7 +422,10 @@ impl Admin {
                 FindingKind::Restore,
                 Vec::from_iter(storage.restore_finding()),
             ),
-            (FindingKind::Mirror, health::mirrors::findings(self.messaging.mirrors.known_reports(&|_| true))),
+            (
+                FindingKind::Mirror,
+                health::mirrors::findings(self.messaging.mirrors.known_reports(&|_| true)),
+            ),
             (FindingKind::ObjectStore, store.unwrap_or_default()),
         ] {
             all.extend(of_kind(kind, found));

@@ -28,8 +28,9 @@ mod writer;
 
 pub use api::{ApiKey, Request, RequestBody, ResponseBody};
 pub use batch::{
-    Batch, BatchError, BatchWriteError, BatchWriter, Batches, Compression, ConvertedMessages, Header, Headers,
-    PayloadCrc, Producer, Record, RecordIter, Records, TimestampType, convert_messages, is_message_set,
+    Batch, BatchError, BatchWriteError, BatchWriter, Batches, Compression, ConvertedMessages,
+    Header, Headers, PayloadCrc, Producer, Record, RecordIter, Records, TimestampType,
+    convert_messages, is_message_set,
 };
 pub use chunks::Chunks;
 pub use consumer::{Assignment, CONSUMER_PROTOCOL_TYPE, Subscription, TopicPartitions};

@@ -112,3 +112,33 @@ def test_a_value_that_is_too_large_fails_alone(client, name):
     with pytest.raises(InvalidError) as refusal:
         producer.close()
     assert (refusal.value.code, before.result().offset, bad.done(), after.result().offset) == ("too_large", 0, True, 1)
+
+
+@pytest.mark.parametrize("kind", ["text", "accept", "page", "reset"])
+def test_a_gateway_that_spoils_raw_values_makes_the_client_use_base64(node, client, name, kind):
+    # As UTF-8, it grows by two bytes, and those that it then has too many are white space.
+    value = b"\xe9" + b"x" * 0x10101 + b"\r\n"
+    client.publish(name, value)
+    with httpx.Client(base_url=node.url, timeout=TIMEOUT) as http:
+
+        def forward(method, path, headers, body):
+            if kind == "accept" and RAW_VALUES in headers.get("accept", ""):
+                return 406, {}, b"Not Acceptable"
+            if kind in ("page", "reset") and headers["content-type"] == RAW_VALUES:
+                return (200, {}, b"<html>Rejected</html>") if kind == "page" else None
+            carried = (lambda data: data and data.decode(errors="replace").encode()) if kind == "text" else (lambda data: data)
+            response = http.request(method, path, content=carried(body), headers={name: text for name, text in headers.items() if name.lower() not in ("host", "content-length")})
+            return response.status_code, {}, carried(response.content)
+
+        with serving(forward) as url, Client(url) as writer, Client(url) as reader:
+            writer.publish(name, value)
+            assert values(reader, name) == [value] * 2
+
+
+def test_a_subclass_of_bytes_is_sent_as_its_contents(client, name):
+    class Odd(bytes):
+        def __bytes__(self):
+            return b"other"
+
+    client.publish(name, Odd(LARGE))
+    assert values(client, name) == [LARGE]

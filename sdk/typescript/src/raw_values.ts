@@ -7,6 +7,7 @@ import { parse } from "./json.js";
 export const RAW_VALUES = "application/vnd.pilgrimage.raw-values";
 export const RAW_BYTES_MIN = 32 << 10;
 const MARK_BYTES = 5;
+const [COMMA, BRACE] = [0x2c, 0x7d];
 const FIRST_FIELD = '{"value_base64":';
 
 /** A serialised record with a binary value. `rest` is the JSON after that. As a string, it is plain JSON. */
@@ -60,15 +61,34 @@ export class RecordList {
 
 type Page = Partial<Record<"records" | "messages", Array<{ value_base64?: unknown }>>>;
 
+/** Where each raw value begins and ends. Throws if one does not have its length. */
+function* places(body: Uint8Array): Generator<[number, number]> {
+  // JSON has no zero byte of its own.
+  for (let mark = indexOfZero(body, 0); mark >= 0; ) {
+    const end = mark + MARK_BYTES + new DataView(body.buffer, body.byteOffset, body.length).getUint32(mark + 1, true);
+    if (body[end] !== COMMA && body[end] !== BRACE) throw new RangeError("a raw value does not have its length");
+    yield [mark + MARK_BYTES, end];
+    mark = indexOfZero(body, end);
+  }
+}
+
+/** Whether a successful response is a firewall's page, or has passed a gateway that takes bodies for text. */
+export function isSpoilt(body: Uint8Array): boolean {
+  try {
+    Array.from(places(body));
+  } catch {
+    return true;
+  }
+  return toText(body.subarray(0, 64)).trimStart().startsWith("<");
+}
+
 /** Parses JSON. The `value_base64` of a page's record is a view of `body` if the value came as raw bytes. */
 export function parseResponse(body: Uint8Array): unknown {
   const values: Uint8Array[] = [];
   let [text, at] = ["", 0];
-  // JSON has no zero byte of its own.
-  for (let mark = indexOfZero(body, at); mark >= 0; mark = indexOfZero(body, at)) {
-    text += `${toText(body.subarray(at, mark))}${values.length}`;
-    at = mark + MARK_BYTES + new DataView(body.buffer, body.byteOffset, body.length).getUint32(mark + 1, true);
-    values.push(body.subarray(mark + MARK_BYTES, at));
+  for (const [start, end] of places(body)) {
+    text += `${toText(body.subarray(at, start - MARK_BYTES))}${values.length}`;
+    values.push(body.subarray(start, (at = end)));
   }
   const page = parse(text + toText(body.subarray(at))) as Page;
   if (values.length === 0) return page;
@@ -76,5 +96,6 @@ export function parseResponse(body: Uint8Array): unknown {
   return page;
 }
 
-/** Whether it may come from a node of an earlier release, or from a firewall that admits only the content types that it knows. */
-export const refusesRawValues = ({ status, problem }: PilgrimageError): boolean => status === 415 || (!problem && [400, 403, 406].includes(status ?? 0));
+/** Whether it may come from a node of an earlier release, from a firewall, or from a node behind such a gateway. */
+export const refusesRawValues = ({ status, code, problem }: PilgrimageError): boolean =>
+  status === 415 || code === "invalid_body" || (!problem && [400, 403, 406, 422].includes(status ?? 0));

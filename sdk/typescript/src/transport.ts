@@ -12,7 +12,7 @@ import { stringify } from "./json.js";
 import { hasLines, Lines } from "./lines.js";
 import { onlyOptions, timeLimit } from "./options.js";
 import { PendingWrites } from "./pending_writes.js";
-import { parseResponse, RAW_VALUES, RecordList, refusesRawValues } from "./raw_values.js";
+import { isSpoilt, parseResponse, RAW_VALUES, RecordList, refusesRawValues } from "./raw_values.js";
 import { EXACT_VALUES } from "./records.js";
 import { onAbort } from "./signals.js";
 import { after, type Duration, milliseconds, sleep, Stopwatch } from "./time.js";
@@ -221,7 +221,7 @@ export class Transport {
 
   /** For a read, a poll or an acquire. A client that shares nothing may talk to a mock, which knows only JSON. */
   pageHeaders(): Record<string, string> {
-    return this.mayShare() ? RAW_PAGES : EXACT_VALUES;
+    return this.mayShare() && !this.#refusesRawValues ? RAW_PAGES : EXACT_VALUES;
   }
 
   /** How long after its first attempt a request may still be under way. */
@@ -282,6 +282,14 @@ export class Transport {
     const timeLeft = () => (call.deadline ?? Infinity) - performance.now();
     let node = this.#current;
     let uncertain = false;
+    let silences = 0;
+    let isRaw = format["content-type"] === RAW_VALUES || call.headers?.accept === RAW_PAGES.accept;
+    const giveUpRawValues = async () => {
+      const plain = this.#content(call, false);
+      ({ body, format } = compresses ? await compressed(plain) : plain);
+      if (call.headers?.accept === RAW_PAGES.accept) format.accept = "application/json";
+      isRaw = false;
+    };
     const limit = {
       timeout: () => Math.min(Math.max(retryFor, this.#timeout) - stopwatch.elapsed(), timeLeft()),
       error: () => {
@@ -304,10 +312,13 @@ export class Transport {
         return await this.#attempt(`${method} ${url}${path}`, url + path + queryString(call.query), { method, headers, body }, call, timeout);
       };
       const permitted = needsPermit(call) ? () => this.#permits.pass(ask, call.signal, 1, limit) : ask;
-      const reply = await (call.inTurn ? call.inTurn(permitted) : permitted());
-      const failed = reply instanceof PilgrimageError;
-      if (!failed) call.onResponse?.(reply.headers);
-      if (!failed && reply.status >= 200 && reply.status < 300) {
+      let reply = await (call.inTurn ? call.inTurn(permitted) : permitted());
+      if (isRaw && !(reply instanceof PilgrimageError) && reply.status === 200 && isSpoilt(reply.body)) {
+        this.#refusesRawValues = true;
+        reply = connectionError(reply.what, new Error("a gateway has replaced or changed the response"));
+      }
+      if (!(reply instanceof PilgrimageError)) call.onResponse?.(reply.headers);
+      if (!(reply instanceof PilgrimageError) && reply.status >= 200 && reply.status < 300) {
         if (attempt > 1) this.#current = node;
         // Reads are polled, and would repeat their warning.
         const warning = method !== "GET" && reply.headers.get("pilgrimage-warning");
@@ -315,18 +326,20 @@ export class Transport {
         return reply;
       }
 
-      const error = failed ? reply : responseError(reply.what, reply.status, toText(reply.body));
-      if (format["content-type"] === RAW_VALUES && refusesRawValues(error)) {
+      const error = reply instanceof PilgrimageError ? reply : responseError(reply.what, reply.status, toText(reply.body));
+      if (isRaw && refusesRawValues(error)) {
         this.#refusesRawValues = true;
-        ({ body, format } = compresses ? await compressed(this.#content(call)) : this.#content(call));
+        await giveUpRawValues();
         continue;
       }
+      // Some firewalls only close the connection.
+      if (isRaw && (this.#refusesRawValues || (!error.problem && ++silences > 1))) await giveUpRawValues();
       if (uncertain && error.outcome === "refused") error.outcome = "unknown";
       uncertain = error.outcome === "unknown";
       const backoff = Math.min(BACKOFF_MIN * 2 ** Math.floor(attempt / this.#urls.length), BACKOFF_MAX) * (1 - Math.random() / 2);
       // A proxy's error page has a fixed Retry-After, which may outlast `retryFor`, a lock or a session.
       const longest = !error.problem && (error.status ?? 0) >= 500 ? BACKOFF_MAX : Infinity;
-      const pause = Math.max(backoff, failed ? 0 : Math.min(retryAfter(reply.headers), longest));
+      const pause = Math.max(backoff, reply instanceof PilgrimageError ? 0 : Math.min(retryAfter(reply.headers), longest));
       const givesUp = call.onFailure?.(error) || !error.retryable || (uncertain && call.unsafe) || stopwatch.elapsed() + pause > retryFor || pause >= timeLeft();
       if (error.retryable && (error.status ?? 500) >= 500) {
         const next = (node + 1) % this.#urls.length;
@@ -348,8 +361,8 @@ export class Transport {
     await sleep(BACKOFF_MAX / 2, signal);
   }
 
-  #content({ body: given }: Call): Content {
-    const raw = given instanceof RecordList && !this.#refusesRawValues && this.mayShare() ? given.withRawValues() : undefined;
+  #content({ body: given }: Call, mayBeRaw = !this.#refusesRawValues): Content {
+    const raw = given instanceof RecordList && mayBeRaw && this.mayShare() ? given.withRawValues() : undefined;
     const body = raw ?? (given instanceof RecordList ? given.json() : typeof given === "object" ? stringify(given) : given);
     const format = this.#accepted();
     if (body) format["content-type"] = raw ? RAW_VALUES : "application/json";

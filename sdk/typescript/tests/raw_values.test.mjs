@@ -112,6 +112,24 @@ describe("raw values", () => {
     });
   }
 
+  for (const kind of ["text", "accept", "page", "reset"]) {
+    test(`a gateway that spoils raw values makes the client use base64: ${kind}`, async (t) => {
+      // As UTF-8, it grows by two bytes, and those that it then has too many are white space.
+      const value = Uint8Array.from(Buffer.from(`é${"x".repeat(0x10101)}\r\n`, "latin1"));
+      const carried = (bytes) => (kind === "text" ? Buffer.from(bytes.toString()) : bytes);
+      const url = await serve(t, async ({ url, method, headers }, body, response) => {
+        if (kind === "accept" && headers.accept?.includes(RAW_VALUES)) return response.writeHead(406).end("Not Acceptable");
+        if (kind === "page" && headers["content-type"] === RAW_VALUES) return response.end("<html>Rejected</html>");
+        if (kind === "reset" && headers["content-type"] === RAW_VALUES) return response.destroy();
+        delete headers["content-length"];
+        const answer = await fetch(node.url + url, { method, headers, body: body.length > 0 ? carried(body) : undefined });
+        response.writeHead(answer.status, { "content-type": answer.headers.get("content-type") }).end(carried(Buffer.from(await answer.arrayBuffer())));
+      });
+      await new Client(url).publish(`spoilt-${kind}`, value);
+      assert.deepEqual(await values(new Client(url), `spoilt-${kind}`), [value]);
+    });
+  }
+
   test("a value that is too large fails alone", async () => {
     const client = new Client(node.url);
     await client.topics.create("limited", { maxRecordBytes: LARGE.length + 1000 });

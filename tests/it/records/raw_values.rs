@@ -68,6 +68,7 @@ async fn a_raw_value_that_is_cut_misplaced_or_used_twice_is_refused() {
     for (body, why) in [
         (whole[..19].to_vec(), "ends within raw value 0"),
         (whole[..24].to_vec(), "ends within raw value 0"),
+        (raw("[{\"value_base64\":@\r\n}]"), "is not followed at once"),
         (
             raw(r#"[{"value":@}]"#),
             "raw value 0 is not the value_base64",

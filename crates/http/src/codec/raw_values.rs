@@ -54,6 +54,13 @@ fn split(mut rest: Bytes) -> Result<(Bytes, Vec<Bytes>), String> {
             Ok(length) if length <= rest.len() => values.push(rest.split_to(length)),
             _ => return Err(format!("the body ends within raw value {}", values.len())),
         }
+        // A gateway that takes the body for text changes the value's length, and its last bytes could pass for JSON.
+        if !matches!(rest.first(), Some(b',' | b'}')) {
+            let index = values.len() - 1;
+            return Err(format!(
+                "raw value {index} is not followed at once by a comma or a brace"
+            ));
+        }
     }
     json.extend_from_slice(&rest);
     Ok((json.into(), values))

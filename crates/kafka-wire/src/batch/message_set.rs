@@ -150,6 +150,8 @@ impl Message {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
+
     use super::*;
     use crate::Batches;
 
@@ -169,7 +171,10 @@ mod tests {
         .concat()
     }
 
-    fn read(set: &[u8]) -> Result<Vec<(i64, Option<i64>, Vec<u8>)>, BatchError> {
+    /// An offset, a timestamp and a value.
+    type Found = (i64, Option<i64>, Vec<u8>);
+
+    fn read(set: &[u8]) -> Result<Vec<Found>, BatchError> {
         let converted = convert_messages(Bytes::copy_from_slice(set), 1 << 20)?;
         let mut found = Vec::new();
         for batch in Batches::new(converted.batches.into()) {

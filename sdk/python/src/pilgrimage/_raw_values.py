@@ -40,8 +40,8 @@ def _replaced(body: bytes, json_of: Callable[[memoryview], bytes]) -> bytes:
     while (mark := body.find(0, at)) >= 0:
         start = mark + 1 + _LENGTH_BYTES
         end = start + int.from_bytes(view[mark + 1 : start], "little")
-        if end > len(body):
-            raise ValueError("the body ends within a raw value")
+        if body[end : end + 1] not in (b",", b"}"):
+            raise ValueError("a raw value does not have its length")
         parts += view[at:mark], json_of(view[start:end])
         at = end
     return b"".join([*parts, view[at:]]) if parts else body
@@ -63,6 +63,15 @@ def split(body: bytes) -> tuple[bytes, list[bytes]]:
     return _replaced(body, take), values
 
 
+def is_spoilt(body: bytes) -> bool:
+    """Whether a successful response is a firewall's page, or has passed a gateway that takes bodies for text."""
+    try:
+        _replaced(body, lambda _: b"")
+    except ValueError:
+        return True
+    return body[:64].lstrip().startswith(b"<")
+
+
 def refuses_raw_values(error: PilgrimageError) -> bool:
-    """Whether it may come from a node of an earlier release, or from a firewall that admits only the content types that it knows."""
-    return error.status == 415 or (error.problem is None and error.status in (400, 403, 406))
+    """Whether it may come from a node of an earlier release, from a firewall, or from a node behind such a gateway."""
+    return error.status == 415 or error.code == "invalid_body" or (error.problem is None and error.status in (400, 403, 406, 422))

@@ -163,7 +163,7 @@ def _parts(value: object, options: RecordOptions, encode: bool) -> tuple[bytes |
         if (view := memoryview(value)).nbytes < RAW_BYTES_MIN:
             fields = b'"value_base64":%b' % msgspec.json.encode(view)
         else:
-            raw, fields = bytes(value), b""
+            raw, fields = value if type(value) is bytes else bytes(view), b""
     elif value is None or (encode and isinstance(value, str)):
         # Alone, null would be a tombstone, and a string would be text, which a schema parses if it looks like JSON.
         fields = b'"value":%b,"value_base64":"%b"' % (text := to_json(value), b64encode(text))

@@ -24,7 +24,7 @@ from ._errors import (
 from ._forks import halt_if_inherited
 from ._http import Http, NoResponse, Request, Response, Stream
 from ._lifetime import Lifetime
-from ._raw_values import MEDIA_TYPE, refuses_raw_values, with_base64
+from ._raw_values import MEDIA_TYPE, is_spoilt, refuses_raw_values, with_base64
 from ._records import from_json, from_response, to_json
 from ._retries import Attempts, Cluster
 from ._time import Duration, seconds
@@ -32,6 +32,7 @@ from ._time import Duration, seconds
 log = logging.getLogger("pilgrimage")
 
 _PARTITION_REFUSES = {"no_leader", "node_unreachable", "not_enough_replicas", "partition_offline"}
+_RAW_PAGES = f"{MEDIA_TYPE}, application/json"
 _PARTIAL_WAIT = "1s"
 STOP_CHECK_INTERVAL = 0.2
 
@@ -96,8 +97,11 @@ class Transport:
         self.sleep, self.enter, self.access, self.may_share = http.sleep, http.enter, http.access, cluster.share
         self.urls, self.timeout, self.retry_for = cluster.urls, cluster.timeout, cluster.retry_for
         self.lifetime = lifetime or Lifetime()
-        # For a read, a poll or an acquire. A client that shares nothing may talk to a mock, which knows only JSON.
-        self.page_headers = {"accept": f"{MEDIA_TYPE}, application/json"} if cluster.share else {}
+
+    @property
+    def page_headers(self) -> dict[str, str]:
+        """For a read, a poll or an acquire. A client that shares nothing may talk to a mock, which knows only JSON."""
+        return {"accept": _RAW_PAGES} if self.may_share and not self.findings.refuses_raw_values else {}
 
     @property
     def closed(self) -> bool:
@@ -152,9 +156,9 @@ class Transport:
             if not (token := page.get("next_page_token")):
                 return items
 
-    def _encoded(self, records: bytes) -> tuple[bytes, dict[str, str]]:
+    def _encoded(self, records: bytes, *, plain: bool = False) -> tuple[bytes, dict[str, str]]:
         """A body with records as it is sent, and the headers that describe it."""
-        if not self.may_share or self.findings.refuses_raw_values:
+        if plain or not self.may_share or self.findings.refuses_raw_values:
             records = with_base64(records)
         headers = {"content-type": MEDIA_TYPE if 0 in records else "application/json"}
         if self._cluster.compress and (smaller := compressed(records)):
@@ -206,6 +210,15 @@ class Transport:
         retry_for = retry_for if deadline is None else math.inf
         attempts = Attempts(self._cluster, writes=method != "GET", idempotent=idempotent, timeout=timeout, retry_for=retry_for, endless=until is not None)
         attempts.uncertain = uncertain
+        silences = 0
+
+        def give_up_raw_values() -> None:
+            nonlocal content, content_headers
+            if has_records and records:
+                content, content_headers = self._encoded(records, plain=True)
+            if headers.get("accept") == _RAW_PAGES:
+                del headers["accept"]
+
         is_ended = self.lifetime.ends_writes if admitted else self.lifetime.is_over
         while True:
             halt_if_inherited()
@@ -213,11 +226,15 @@ class Transport:
                 raise RuntimeError("the client is closed")
             admitted = False
             url, began, retry_after = self._cluster.urls[attempts.node], time.monotonic(), ""
+            is_raw = content_headers.get("content-type") == MEDIA_TYPE or headers.get("accept") == _RAW_PAGES
             try:
                 # Long polls, heartbeats and acknowledgements have timeouts of their own, and wait for no turn.
                 async with self._http.turn(attempts.limit(deadline, began)) if timeout is None else nullcontext():
                     url, target = attempts.begin(), _target(route, query() if callable(query) else query)
                     response = await (send or self._http.send)(Request(method, url, target, content, content_headers | headers, attempts.limit(deadline, time.monotonic()), shared))
+                if is_raw and response.is_success and is_spoilt(response.content):
+                    self.findings.refuses_raw_values = True
+                    raise NoResponse(ValueError("a gateway has replaced or changed the response"), was_sent=True)
             except NoResponse as failure:
                 error = _from_failure(f"{method} {url}{route}", failure)
             else:
@@ -230,10 +247,14 @@ class Transport:
                         log.warning("%s %s: %s", method, route, warning)
                     return response
                 error, retry_after = _from_response(f"{method} {url}{route}", response), response.headers.get("retry-after", "")
-                if records and content_headers["content-type"] == MEDIA_TYPE and refuses_raw_values(error):
+                if is_raw and refuses_raw_values(error):
                     self.findings.refuses_raw_values = admitted = True
-                    content, content_headers = self._encoded(records)
+                    give_up_raw_values()
                     continue
+            # Some firewalls only close the connection.
+            silences += error.problem is None
+            if is_raw and (self.findings.refuses_raw_values or silences > 1):
+                give_up_raw_values()
             pause = attempts.failed(error, time.monotonic() - began, float(retry_after) if retry_after.isdecimal() else 0, random.random())
             if (gives_up is not None and gives_up(error)) or pause is None or (deadline is not None and deadline <= time.monotonic() + pause):
                 raise error
