@@ -97,7 +97,11 @@ fn a_broker_that_is_not_there_is_an_error_with_a_hint() {
     ] {
         let ran = run(dir.path(), line);
         ran.failed(1, "no broker is running with the ID nobody");
-        assert!(ran.err.contains("hint: start it with"), "{}", ran.err);
+        let hint = match line[0] {
+            "consume" => "hint: to read a topic, use `pilgrimage consume --topic nobody`",
+            _ => "hint: start it with",
+        };
+        assert!(ran.err.contains(hint), "{}", ran.err);
         assert_eq!(ran.out, b"");
     }
 }

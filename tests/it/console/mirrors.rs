@@ -33,7 +33,7 @@ async fn a_mirror_shows_its_origin_and_its_stop_and_offers_no_write_until_its_mo
     let command = "pilgrimage mirror move --topic t";
     browser.find(".mirror .code", Some(command)).await;
     let cause = format!("Partition 0 is stopped: {CLUSTER}");
-    says(&browser, ".mirror-report .notice.error", &cause).await;
+    says(&browser, ".mirror-report .error p", &cause).await;
     browser.click(".mirror-copy summary", None).await;
     browser.find(".mirror-copy td", Some("7")).await;
     says(&browser, ".messages .notice p", "They appear once").await;

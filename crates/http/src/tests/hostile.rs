@@ -149,7 +149,7 @@ async fn numbers_and_names_out_of_range_are_refused_everywhere() {
     assert_eq!(unknown.problem(), "invalid_request");
     assert_eq!(
         unknown.json()["detail"],
-        "query parameter page: unknown field `page`, expected one of `limit`, `page_token`, `prefix`, `contains`"
+        "query parameter page: unknown field `page`, expected one of `limit`, `page_token`, `prefix`, `contains`, `details`"
     );
     assert_eq!(
         node.get("/v1/topics/t/records?limit=1&limit=2")
