@@ -32,11 +32,10 @@ async fn a_mirror_is_deleted_only_by_force_unless_it_has_stopped_and_no_group_ha
         [("a", false, false), ("b", true, true), ("c", true, false)]
     {
         let mirror = format!("/v1/topics/{topic}/mirror");
-        api.put(&mirror, json!({"origin": {"cluster_id": "kafka"}}))
-            .await;
+        let origin = json!({"origin": {"cluster_id": "kafka"}});
+        let id = api.caller.put(&mirror, origin).await.field("id");
         let path = format!("/v1/topics/{topic}");
         api.caller.delete(&path).await.failed(409, "--force");
-        let id = api.caller.get(&path).await.field("id");
         let report = json!({"topic": topic, "id": id, "partitions": [{"state": "stopped"}]});
         let reported = api
             .caller
