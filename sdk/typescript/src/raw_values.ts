@@ -97,5 +97,5 @@ export function parseResponse(body: Uint8Array): unknown {
 }
 
 /** Whether it may come from a node of an earlier release, from a firewall, or from a node behind such a gateway. */
-export const refusesRawValues = ({ status, code, problem }: PilgrimageError): boolean =>
-  status === 415 || code === "invalid_body" || (!problem && [400, 403, 406, 422].includes(status ?? 0));
+export const refusesRawValues = ({ status, code, problem }: PilgrimageError, inBody: boolean): boolean =>
+  (inBody && (status === 415 || code === "invalid_body")) || (!problem && [400, 403, 406, 422].includes(status ?? 0));

@@ -327,7 +327,7 @@ export class Transport {
       }
 
       const error = reply instanceof PilgrimageError ? reply : responseError(reply.what, reply.status, toText(reply.body));
-      if (isRaw && refusesRawValues(error)) {
+      if (isRaw && refusesRawValues(error, format["content-type"] === RAW_VALUES)) {
         this.#refusesRawValues = true;
         await giveUpRawValues();
         continue;

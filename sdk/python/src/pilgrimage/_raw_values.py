@@ -72,6 +72,6 @@ def is_spoilt(body: bytes) -> bool:
     return body[:64].lstrip().startswith(b"<")
 
 
-def refuses_raw_values(error: PilgrimageError) -> bool:
+def refuses_raw_values(error: PilgrimageError, *, in_body: bool) -> bool:
     """Whether it may come from a node of an earlier release, from a firewall, or from a node behind such a gateway."""
-    return error.status == 415 or error.code == "invalid_body" or (error.problem is None and error.status in (400, 403, 406, 422))
+    return (in_body and (error.status == 415 or error.code == "invalid_body")) or (error.problem is None and error.status in (400, 403, 406, 422))

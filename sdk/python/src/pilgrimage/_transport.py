@@ -247,7 +247,7 @@ class Transport:
                         log.warning("%s %s: %s", method, route, warning)
                     return response
                 error, retry_after = _from_response(f"{method} {url}{route}", response), response.headers.get("retry-after", "")
-                if is_raw and refuses_raw_values(error):
+                if is_raw and refuses_raw_values(error, in_body=content_headers.get("content-type") == MEDIA_TYPE):
                     self.findings.refuses_raw_values = admitted = True
                     give_up_raw_values()
                     continue
