@@ -82,7 +82,7 @@ async fn a_raw_value_that_is_cut_misplaced_or_used_twice_is_refused() {
             raw(r#"[{"value_base64":@},{"value_base64":0}]"#),
             "must be a string",
         ),
-        (vec![0; 5 * 100_001], "at most 100000 records"),
+        (b"\0\0\0\0\0,".repeat(100_001), "at most 100000 records"),
     ] {
         let headers = [("content-type", RAW_VALUES)];
         api.send(Method::POST, RECORDS, &headers, body)
