@@ -189,7 +189,7 @@ impl Copier {
             (Ok(_), _) => {}
             (Err(NotStored::Stop(stop)), _) => self.stop(id, stop),
             (Err(NotStored::Node(error)), _) => match error.code() {
-                // Another instance is at work, or the response to an earlier append was lost.
+                // Another instance is copying, or the response to an earlier append was lost.
                 Some(Code::OffsetMismatch) => {
                     copy.progress();
                     self.verify_again(id);
