@@ -16,7 +16,8 @@ from test_lifecycle import GEVENT, run
 
 @pytest.fixture
 def unhurried(monkeypatch, trusting):
-    """On a busy machine, a job can outlast the short wait of its submission, and a first line can seem late."""
+    """On a busy machine, a job can outlast the short wait of its submission or its round, and a first line can seem late."""
+    monkeypatch.setattr("pilgrimage._job_waits.until_merge", lambda _now: 15)
     monkeypatch.setattr("pilgrimage._job_submits.SHORT_WAIT", 15)
     monkeypatch.setattr("pilgrimage._job_feeds._KEEP_SUBMISSION", TIMEOUT)
     monkeypatch.setattr("pilgrimage._job_lines._LATE", TIMEOUT)
