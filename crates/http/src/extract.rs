@@ -23,7 +23,7 @@ use crate::AdmittedApp;
 use pilgrimage_api::v1::NDJSON;
 use pilgrimage_broker::budget::Budgets;
 use pilgrimage_core::types::{
-    Code, GroupName, Offset, Partition, TopicName, duration_hint, limits, parse_span,
+    Code, GroupName, InvalidName, Offset, Partition, TopicName, duration_hint, limits, parse_span,
 };
 
 impl FromRequestParts<Arc<App>> for AdmittedApp {
@@ -65,9 +65,18 @@ impl<S: Sync> FromRequestParts<S> for Group {
     }
 }
 
-/// The name of a group or queue that a client gave.
+/// The name of a group that a client gave.
 pub(super) fn group_name(text: String) -> Result<GroupName, ApiError> {
-    let name = GroupName::try_from(text)?;
+    consumer_name("group name", text)
+}
+
+/// The name of a queue that a client gave.
+pub(super) fn queue_name(text: String) -> Result<GroupName, ApiError> {
+    consumer_name("queue name", text)
+}
+
+fn consumer_name(what: &'static str, text: String) -> Result<GroupName, ApiError> {
+    let name = GroupName::try_from(text).map_err(|error| InvalidName { what, ..error })?;
     match name.is_reserved() {
         false => Ok(name),
         true => Err(ApiError::new(

@@ -27,7 +27,7 @@ use super::conn::holding::{ParsedBody, claim, claim_for_token, keep_while_stream
 use super::conn::middleware::Peer;
 use super::consume::queues;
 use super::error::{ApiError, asks_to_retry};
-use super::extract::{Group, cut, group_name, is_charged, path_name, path_topic};
+use super::extract::{Group, cut, group_name, is_charged, path_name, path_topic, queue_name};
 use super::hooks::{is_hook, receive_webhook};
 use super::produce::publish;
 use crate::AdmittedApp;
@@ -579,7 +579,10 @@ impl GateInner {
             On::Topic | On::Records => Resource::Topic(path_topic(parts)?),
             On::Group | On::Worker | On::Job => {
                 let name = path_name(parts)?.into_owned();
-                Resource::Group(group_name(name)?)
+                Resource::Group(match parts.uri.path().starts_with("/v1/queues/") {
+                    true => queue_name(name)?,
+                    false => group_name(name)?,
+                })
             }
         })
     }

@@ -9,7 +9,7 @@ use super::queues::millis;
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::error::ApiError;
-use crate::extract::{duration, group_name};
+use crate::extract::{duration, queue_name};
 use crate::warnings::{KEY_NOT_RESTING, Warning};
 use pilgrimage_api::v1::{AcknowledgeRequest, TransactionQueue};
 use pilgrimage_broker::FinishedMessages;
@@ -150,7 +150,7 @@ pub(super) async fn finished_messages(
     app: &AdmittedApp,
     caller: &Caller,
 ) -> Result<FinishedMessages, ApiError> {
-    let queue = group_name(given.queue)?;
+    let queue = queue_name(given.queue)?;
     let request = AcknowledgeRequest {
         accept: given.accept,
         release: given.release,

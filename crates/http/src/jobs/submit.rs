@@ -26,7 +26,7 @@ use crate::codec::raw_values::{has_raw_values, json_and_values};
 use crate::conn::holding::{close_after, closes, keep_while_streamed, leave_room_for_workers};
 use crate::conn::response_budget::ResponseBudget;
 use crate::error::ApiError;
-use crate::extract::{Params, expect_json, group_name, parse, path_param, wait, within};
+use crate::extract::{Params, expect_json, parse, path_param, queue_name, wait, within};
 use crate::produce::copies::place_list_by_key;
 use crate::produce::headers::{CommonHeaders, PartialHeaders, TraceHeaders};
 use crate::produce::idempotency::{once, put_replayed};
@@ -117,7 +117,7 @@ pub(crate) async fn submit_jobs(
 ) -> Result<Response, ApiError> {
     let (mut parts, body) = request.into_parts();
     // The gate has not named the queue, because submitting needs no right on it.
-    let queue = group_name(path_param(&mut parts, "group").await?.unwrap_or_default())?;
+    let queue = queue_name(path_param(&mut parts, "group").await?.unwrap_or_default())?;
     let wait = params.wait.as_deref().map(wait).transpose()?;
     let wait = wait.unwrap_or_default();
     let topic = TopicName::try_from(params.topic.as_deref().unwrap_or(queue.as_str()))?;

@@ -9,7 +9,7 @@ use utoipa::IntoParams;
 use crate::AdmittedApp;
 use crate::codec::cloudevents;
 use crate::error::ApiError;
-use crate::extract::{duration, group_name};
+use crate::extract::{duration, queue_name};
 use pilgrimage_api::v1::{HEADER_PARTIAL_WAIT, HEADER_PREFIX, HEADER_QUEUE};
 use pilgrimage_core::record::{Record, TRACEPARENT, TRACESTATE, TraceContext, says_when};
 use pilgrimage_core::types::{Code, TopicName, limits};
@@ -117,7 +117,7 @@ pub(crate) async fn admit_jobs(
     let Some(name) = headers.get(const { HeaderName::from_static(HEADER_QUEUE) }) else {
         return Ok(());
     };
-    let queue = group_name(String::from_utf8_lossy(name.as_bytes()).into_owned())?;
+    let queue = queue_name(String::from_utf8_lossy(name.as_bytes()).into_owned())?;
     Ok(app.jobs.admit(&queue, topic, app.user.as_deref()).await?)
 }
 

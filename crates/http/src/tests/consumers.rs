@@ -224,6 +224,7 @@ async fn a_message_of_a_queue_is_handed_out_until_it_is_done() {
         node.get("/v1/queues").await.json(),
         json!({"queues": [{
             "queue": "jobs", "ready": 0, "in_flight": 2, "delayed": 0, "dead": 0, "expired": 0,
+            "pending_dead_letters": 0,
         }]})
     );
     assert_eq!(
@@ -461,6 +462,11 @@ async fn what_a_consumer_says_wrong_is_refused_and_leaves_nothing_behind() {
             code,
             "{path} {body}"
         );
+    }
+    for kind in ["group", "queue"] {
+        let problem = node.get(&format!("/v1/{kind}s/a%20b")).await.json();
+        let detail = problem["detail"].as_str().unwrap();
+        assert!(detail.starts_with(&format!("{kind} name ")), "{detail}");
     }
     assert_eq!(node.get("/v1/groups").await.json(), json!({"groups": []}));
     assert_eq!(node.get("/v1/queues").await.json(), json!({"queues": []}));
