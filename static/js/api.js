@@ -169,6 +169,16 @@ export async function remove({ kind, name }, query) {
   await json("DELETE", objectPath(kind, name), { query });
 }
 
+/**
+ * A handler for a failed rotation. A secret is shown only once, so one whose response was lost can only be replaced.
+ * @param {ApiError} error
+ * @returns {never}
+ */
+export function adviseRotation(error) {
+  if (error.outcome !== "unknown") throw error;
+  throw Object.assign(error, { title: "The secret may have been rotated", advice: "Rotate it again. That does not shorten the overlap of the secret in use." });
+}
+
 /** The idempotency keys of the writes that may have been stored, by request. */
 const unconfirmed = new Map();
 
@@ -371,12 +381,12 @@ export async function elect(topic, partition, node, unclean) {
 const groupPath = (name) => `/v1/groups/${encodeURIComponent(name)}`;
 const queuePath = (name) => `/v1/queues/${encodeURIComponent(name)}`;
 
-/** All pages of the list of `groups`, `queues` or `subscriptions`, as one. */
-export async function listed(what, signal) {
+/** All pages of a list, such as that of `groups` or `queues`, as one. */
+export async function listed(what, signal, query) {
   const all = { [what]: [] };
   let page_token;
   do {
-    const page = (await json("GET", `/v1/${what}`, { query: { limit: 1000, page_token }, signal })).body;
+    const page = (await json("GET", `/v1/${what}`, { query: { ...query, limit: 1000, page_token }, signal })).body;
     all[what].push(...page[what]);
     all.missing ??= page.missing;
     page_token = page.next_page_token;
@@ -490,9 +500,9 @@ export async function createToken(token) {
   return (await json("POST", "/v1/tokens", { body: JSON.stringify(token) })).body;
 }
 
-/** Creates an API key. Only this response has its secret. */
+/** Creates an API key with a name of its own, so a repeated request creates no second one. Only this response has its secret. */
 export async function createApiKey(key) {
-  return (await json("POST", "/v1/api-keys", { body: JSON.stringify(key) })).body;
+  return (await json("POST", "/v1/api-keys", { body: JSON.stringify(key), headers: { "If-None-Match": "*" } })).body;
 }
 
 /**
@@ -501,7 +511,7 @@ export async function createApiKey(key) {
  * @param {{ overlap?: string, expires_in?: string }} rotation
  */
 export async function rotateApiKey(id, rotation) {
-  return (await json("POST", `/v1/api-keys/${encodeURIComponent(id)}/rotate`, { body: JSON.stringify(rotation) })).body;
+  return (await json("POST", `/v1/api-keys/${encodeURIComponent(id)}/rotate`, { body: JSON.stringify(rotation) }).catch(adviseRotation)).body;
 }
 
 /** Revokes an API key. */

@@ -46,17 +46,21 @@ fn has_star(members: &[&[u8]]) -> bool {
     members.iter().any(|it| *it == b"*")
 }
 
+/// Whether a request has `If-None-Match: *`.
+pub(crate) fn only_creates(headers: &HeaderMap) -> bool {
+    headers.get(IF_NONE_MATCH).is_some_and(|tag| tag == "*")
+}
+
 /// The header that a handler checks itself, in one step with any change.
 fn left_to_handler(parts: &Parts) -> Option<HeaderName> {
     let path = parts.uri.path();
+    let creation = only_creates(&parts.headers).then_some(IF_NONE_MATCH);
     match parts.method {
         // The console's files have tags.
         Method::GET | Method::HEAD if !path.starts_with("/v1/") => Some(IF_NONE_MATCH),
         Method::PUT if path.starts_with("/v1/groups/") => Some(IF_MATCH),
-        Method::PUT if path.starts_with("/v1/subscriptions/") => {
-            let tag = parts.headers.get(IF_NONE_MATCH);
-            tag.is_some_and(|it| it == "*").then_some(IF_NONE_MATCH)
-        }
+        Method::PUT if path.starts_with("/v1/subscriptions/") => creation,
+        Method::POST if path == "/v1/api-keys" => creation,
         _ => None,
     }
 }

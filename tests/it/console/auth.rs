@@ -4,6 +4,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::console::cluster::says;
 use crate::console::cluster::shows;
 use crate::support::webdriver::Browser;
 use crate::support::{Node, command, wait_until};
@@ -79,11 +80,16 @@ async fn submit(browser: &Browser, fields: &[(&str, &str)]) {
     }
 }
 
-/// Fails on script errors and policy violations. The browser also logs each 401 and 403,
+/// Fails on script errors and policy violations. The browser also logs each 401, 403 and 409,
 /// and a stream that the node cuts off.
 async fn assert_no_script_errors(browser: &Browser) {
     let mut troubles = browser.troubles().await;
-    let expected = ["status of 401", "status of 403", "ERR_INCOMPLETE_CHUNKED"];
+    let expected = [
+        "status of 401",
+        "status of 403",
+        "status of 409",
+        "ERR_INCOMPLETE_CHUNKED",
+    ];
     troubles.retain(|text| !expected.iter().any(|part| text.contains(part)));
     assert_eq!(troubles, [""; 0]);
 }
@@ -198,6 +204,16 @@ async fn an_admin_logs_in_and_manages_users_keys_and_acls() {
     browser.until("return /^AWS_ACCESS_KEY_ID=.+\\nAWS_SECRET/.test(document.querySelector('.secret pre')?.textContent)").await;
     browser.click("dialog button", Some("Done")).await;
     browser.find("td", Some("mailer (SQS)")).await;
+
+    // As after a lost response.
+    browser.click("main button", Some("Create API key")).await;
+    browser.click("dialog option", Some("ada")).await;
+    submit(&browser, &[("name", "mailer")]).await;
+    says(&browser, "dialog .notice p", "user ada has key ").await;
+    browser.click("dialog button", Some("Cancel")).await;
+    let namesake = json!({"user": "ada", "name": "mailer"});
+    let second = secured.as_admin(Method::POST, "/v1/api-keys", namesake);
+    assert!(second.await["key"].is_string());
 
     let stored = "return [document.cookie, localStorage.length, sessionStorage.length]";
     assert_eq!(browser.run(stored).await, json!(["", 0, 0]));

@@ -47,7 +47,7 @@ impl Broker {
     /// # Errors
     /// If there is no such user, or a field is not valid.
     pub async fn create_api_key(&self, new: &NewApiKey) -> Result<ApiKey, AuthError> {
-        self.features.access.create_api_key(new).await
+        self.features.access.create_api_key(new, false).await
     }
 
     /// Gives an API key a new secret, which only this result has. All that the key owns keeps running.

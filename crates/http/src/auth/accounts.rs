@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use axum::extract::Path;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use serde_json::Value;
 
@@ -11,6 +11,7 @@ use super::session::no_authentication;
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use crate::codec::settings::{Patch, Settings};
+use crate::conditions::only_creates;
 use crate::dry_run::{PreviewParams, Step};
 use crate::error::ApiError;
 use crate::extract::{Json, OptionalJson, Params};
@@ -148,16 +149,21 @@ pub(crate) async fn list_api_keys(app: AdmittedApp) -> axum::Json<ApiKeyList> {
 }
 
 /// Creates an API key with a user's rights. Only this response shows the key.
-#[utoipa::path(post, path = "/v1/api-keys", tag = "Users and ACLs", request_body = NewApiKey, responses(
-    (status = 201, body = ApiKey),
-    (status = 404, description = "There is no such user", body = Problem, content_type = "application/problem+json"),
-    (status = 422, description = "There are too many keys", body = Problem, content_type = "application/problem+json"),
-))]
+#[utoipa::path(post, path = "/v1/api-keys", tag = "Users and ACLs", request_body = NewApiKey,
+    params(("If-None-Match" = Option<String>, Header, description = "With `*`, the user must have no key with this name, so a retry creates no second key")),
+    responses(
+        (status = 201, body = ApiKey),
+        (status = 404, description = "There is no such user", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The name is in use despite `If-None-Match`, or authentication is off", body = Problem, content_type = "application/problem+json"),
+        (status = 422, description = "There are too many keys", body = Problem, content_type = "application/problem+json"),
+    ))]
 pub(crate) async fn create_api_key(
     app: AdmittedApp,
+    headers: HeaderMap,
     Json(new): Json<NewApiKey>,
 ) -> Result<impl IntoResponse, ApiError> {
-    let key = secured(&app)?.create_api_key(&new).await?;
+    let needs_free_name = only_creates(&headers);
+    let key = secured(&app)?.create_api_key(&new, needs_free_name).await?;
     let detail = AuditDetail(format!("key {} for {}", key.id, key.user));
     Ok((StatusCode::CREATED, Extension(detail), axum::Json(key)))
 }

@@ -10,7 +10,7 @@ use pilgrimage_core::auth::directory::{
 use pilgrimage_core::auth::scram::Verifiers;
 use pilgrimage_core::auth::{AclRule, AuthError};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::types::{Timestamp, duration_hint, parse_span};
+use pilgrimage_core::types::{Code, Timestamp, duration_hint, parse_span};
 
 /// The longest life of an API key that expires.
 const KEY_LIFE_MS: u128 = 100 * 365 * 24 * 3600 * 1000;
@@ -133,13 +133,29 @@ impl Access {
         Ok((key, record))
     }
 
-    /// Creates an API key.
+    /// Creates an API key. With `needs_free_name`, its user must have no key with that name.
     #[boxed]
-    pub async fn create_api_key(&self, new: &NewApiKey) -> Result<ApiKey, AuthError> {
+    pub async fn create_api_key(
+        &self,
+        new: &NewApiKey,
+        needs_free_name: bool,
+    ) -> Result<ApiKey, AuthError> {
         let id = random_hex::<8>();
         let (key, record) = self.generate_key(&id, new).await?;
-        self.edit_directory(|directory| Ok((vec![directory.add_key(&id, &record)?], ())))
-            .await?;
+        let edit = self.edit_directory(|directory| {
+            let mut others = directory.keys.iter().filter(|(other, _)| **other != id);
+            let namesake = others.find(|(_, it)| it.user == record.user && it.name == record.name);
+            if let Some((other, _)) = namesake.filter(|_| needs_free_name) {
+                let detail = format!(
+                    "user {} has key {other} with this name already: choose another name, or rotate that key if \
+                     you do not have its secret",
+                    record.user
+                );
+                return Err(AuthError::Failed(Code::Conflict, detail));
+            }
+            Ok((vec![directory.add_key(&id, &record)?], ()))
+        });
+        edit.await?;
         let mut created = key_of(&id, &record, record.created_at);
         created.key = Some(key.into());
         Ok(created)
