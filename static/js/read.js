@@ -54,3 +54,14 @@ export async function endBeforeGap(topic, partition, range, window, { signal, re
   }
   return end;
 }
+
+/**
+ * The record at a position, decoded with its schemas; null if compaction has removed it.
+ * @param {{topic: string, partition: number | string, offset: string}} position
+ * @param {AbortSignal} signal
+ */
+export async function recordAt({ topic, partition, offset }, signal) {
+  const [raw] = (await records(topic, partition, { from: offset, limit: 1, decode: true, redriven: true }, signal)).records;
+  const record = raw === undefined ? null : { ...decode(raw), topic };
+  return record?.offset === offset ? record : null;
+}

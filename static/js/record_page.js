@@ -1,9 +1,9 @@
 // The page that a link to one record opens.
 
-import { records } from "./api.js";
 import { failure, h, notice } from "./dom.js";
 import { traceHref } from "./links.js";
-import { decode, recordFacts } from "./record.js";
+import { recordAt } from "./read.js";
+import { recordFacts } from "./record.js";
 import { topicHref } from "./topics.js";
 
 /**
@@ -22,9 +22,8 @@ export async function recordPage(root, signal, topic, [partition, offset]) {
   }
   root.replaceChildren(notice("loading", "Loading the record"));
   try {
-    const [raw] = (await records(topic, partition, { from: offset, limit: 1, decode: true, redriven: true }, signal)).records;
-    const record = raw === undefined ? null : { ...decode(raw), topic };
-    if (record?.offset !== offset) {
+    const record = await recordAt({ topic, partition, offset }, signal);
+    if (record === null) {
       missing(`Partition ${partition} has no record at offset ${offset}.`);
       return;
     }

@@ -1,4 +1,4 @@
-// One webhook source: its URL, counts, refusals and settings.
+// One webhook source: its URL, counts, events, refusals and settings.
 
 import { json } from "./api.js";
 import { BASE_URL } from "./base.js";
@@ -9,6 +9,7 @@ import { amount, count, shortTime } from "./format.js";
 import { healthFindings } from "./health.js";
 import { deletionDialog } from "./preview.js";
 import { facts } from "./settings.js";
+import { eventsCard } from "./source_events.js";
 import { SCHEMES, sourceDialog } from "./source_form.js";
 import { lastAccepted, stateOf } from "./sources.js";
 import { topicHref } from "./topics.js";
@@ -65,8 +66,9 @@ export function source(root, signal, name) {
   const byIndex = (/** @type {{ index: number }} */ one) => one.index;
   const refusals = table("Refusals, newest first", columns, byIndex);
   const events = table("Refused events, newest first", [{ label: "Event id", align: "wrap anywhere", text: (/** @type {Refusal} */ one) => one.event_id ?? "–" }, ...columns], byIndex);
-  const eventsCard = h("section", { class: "section refused-events" }, h("h2", {}, "Events to send again"), h("div", { class: "card flush scroll" }, events.element));
+  const refusedCard = h("section", { class: "section refused-events" }, h("h2", {}, "Events to send again"), h("div", { class: "card flush scroll" }, events.element));
   const refusalsCard = h("section", { class: "section refusals" }, h("h2", {}, "Latest refusals"), h("div", { class: "card flush scroll" }, refusals.element));
+  const stored = eventsCard(name, signal);
   const settings = h("div", {});
   const change = button("Change", { icon: "edit" });
   const remove = button("Delete", {
@@ -85,11 +87,10 @@ export function source(root, signal, name) {
     accepted.set(amount(one.accepted), "since the nodes started");
     duplicates.set(amount(one.duplicates), "events that were stored before");
     refused.set(amount(one.refused), "since the nodes started");
-    last.set(lastAccepted(one), "in your time zone");
     refusals.update((one.recent_refusals ?? []).map((refusal, index) => ({ ...refusal, index })));
     refusalsCard.hidden = !one.recent_refusals?.length;
     events.update((one.refused_events ?? []).map((refusal, index) => ({ ...refusal, index })));
-    eventsCard.hidden = !one.refused_events?.length;
+    refusedCard.hidden = !one.refused_events?.length;
     const list = settingsList(one);
     if (list.textContent !== settings.textContent) settings.replaceChildren(list);
   }
@@ -107,13 +108,17 @@ export function source(root, signal, name) {
         h("h2", {}, "URL for the provider"),
         h("div", { class: "secret" }, url, button("Copy", { icon: "copy", onclick: () => copyText(url.textContent) })),
         h("p", { class: "hint" }, "If the provider reaches the cluster through another proxy or a tunnel, use its address instead.")),
-      eventsCard,
+      refusedCard,
+      stored.element,
       refusalsCard,
       h("section", { class: "card section" }, h("div", { class: "card-head" }, h("h2", {}, "Settings"), change), settings)),
     async load(/** @type {Health | undefined} */ report) {
       const { body: one } = await json("GET", path, { signal });
       paint(one);
       health.update(findingsOf(one, report));
+      // The nodes forget this time when they restart.
+      const newest = await stored.update(one);
+      last.set(lastAccepted({ ...one, last_accepted_at: one.last_accepted_at ?? newest }), "in your time zone");
       return one;
     },
   });

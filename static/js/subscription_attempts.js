@@ -4,8 +4,11 @@ import { formDialog } from "./dialog.js";
 import { button, failure, h, notice, setText, table, toast } from "./dom.js";
 import { count, shortTime } from "./format.js";
 import { positionLink } from "./links.js";
-import { binaryKey } from "./record.js";
+import { binaryKey, recordFacts } from "./record.js";
+import { may } from "./session.js";
+import { facts } from "./settings.js";
 import * as api from "./subscription_api.js";
+import { canResend, readTrace } from "./trace_api.js";
 
 /** @typedef {import("./subscription_api.js").Attempt} Attempt */
 /** @typedef {import("./subscription_api.js").Position} Position */
@@ -16,7 +19,7 @@ export const resultOf = (/** @type {Attempt} */ { error, status }) => error ?? `
 const keyOf = (/** @type {Attempt} */ { key = "–", key_base64: binary }) => (binary === undefined ? key : binaryKey(binary));
 const placeOf = (/** @type {Position} */ { topic = "(deleted)", partition, offset }) => `${topic}/${partition}:${offset}`;
 
-/** @param {Attempt} attempt Its record's page has the payload. */
+/** @param {Attempt} attempt */
 function messageOf(attempt) {
   const { topic, partition = 0, offset, records } = attempt;
   return h("span", {}, topic === undefined ? placeOf(attempt) : positionLink({ topic, partition, offset: String(offset) }), 1 < records && ` and ${count(records - 1)} more`);
@@ -43,6 +46,51 @@ export function resendDialog(name, position, done) {
 }
 
 /**
+ * Shows an attempt's response and its record, which can be sent again once the subscription has finished it.
+ * @param {string} name
+ * @param {Attempt} attempt
+ * @param {boolean} maySend
+ * @param {AbortSignal} signal
+ */
+async function attemptDialog(name, attempt, maySend, signal) {
+  const { topic, partition, offset, records } = attempt;
+  const payload = h("div", {});
+  const dialog = formDialog({
+    title: `Attempt ${count(attempt.attempt)}, at ${shortTime(attempt.timestamp)}`,
+    content: [
+      facts([["Response", resultOf(attempt), "response"], ["Duration", `${count(attempt.duration_ms)} ms`, "duration"], ["webhook-id", attempt.id, "id"]]),
+      h("p", { class: "hint" }, "The body of a response is never shown, so that a subscription cannot be used to read other servers."),
+      payload,
+    ],
+    action: "Close",
+    kind: "plain",
+    cancel: false,
+    async submit() {},
+  });
+  signal.addEventListener("abort", () => dialog.close());
+  if (topic === undefined || !may("read", "topic", topic)) return;
+  payload.append(notice("loading", "Loading the record"));
+  try {
+    const [traced] = (await readTrace(topic, { partition, offset, fold: true }, signal)).records;
+    if (traced === undefined) {
+      payload.replaceChildren(notice("empty", "The record is no longer stored"));
+      return;
+    }
+    const isFinished = traced.consumers.some((one) => one.name === name && canResend(one));
+    const resend = () => {
+      dialog.close();
+      resendDialog(name, attempt);
+    };
+    payload.replaceChildren(h("div", {},
+      h("div", { class: "card-head wrap" },
+        h("h3", {}, records === 1 ? "Record" : `The first of ${count(records)} records`), maySend && isFinished && button("Send again", { onclick: resend })),
+      recordFacts(traced.record)));
+  } catch (error) {
+    payload.replaceChildren(failure("The record could not be read", error));
+  }
+}
+
+/**
  * @param {string} name
  * @param {AbortSignal} signal
  */
@@ -66,8 +114,9 @@ export function attemptsCard(name, signal) {
     },
     {
       label: "Action", align: "end",
-      node: (/** @type {Attempt} */ one) => button("Send again", { "aria-label": `Send again: ${placeOf(one)}`, onclick: () => resendDialog(name, one) }),
-      paint: (/** @type {HTMLElement} */ cell, /** @type {Attempt} */ one) => cell.firstElementChild?.toggleAttribute("hidden", !maySend || one.topic === undefined),
+      node: (/** @type {Attempt} */ one) => button("Open", {
+        "aria-label": `Open attempt ${one.attempt} of ${placeOf(one)}`, onclick: () => attemptDialog(name, one, maySend, signal),
+      }),
     },
   ], (/** @type {Attempt} */ one) => `${one.id} ${one.attempt} ${one.timestamp}`);
   const choices = { latest: "Latest on this node", all: "History", failed: "History of failures" };

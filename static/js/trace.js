@@ -1,31 +1,28 @@
 // A topic's Trace tab: the records of one key or position, and what each group, queue and subscription has done with them.
 
 import { param, setParams } from "./address.js";
-import { request } from "./api.js";
 import { button, denied, failure, field, h, notice, pagedTable, sentence, setText, stateDot } from "./dom.js";
 import { limitLabel } from "./fairness.js";
 import { count, plural, shortTime, time } from "./format.js";
 import { groupId } from "./group_id.js";
-import { elements, members } from "./json.js";
 import { jobHref, mayOpenJobs } from "./links.js";
-import { decode, recordLine } from "./record.js";
+import { recordLine } from "./record.js";
 import { may } from "./session.js";
 import { messageState } from "./states.js";
 import { resendDialog } from "./subscription_attempts.js";
+import { canResend, readTrace } from "./trace_api.js";
 
 /**
- * @typedef {{ timestamp: number, attempt: number, duration_ms: number, status?: number, error?: string }} Attempt
- * @typedef {{ kind: string, name: string, state: string, due?: number, deliveries?: number, limit?: string, detail?: string, attempts?: Attempt[] }} Consumer
- * @typedef {{ partition: number, before?: number }} Unsearched
- * @typedef {{ since?: number, attempts_since?: number, unsearched: Unsearched[] }} Search
+ * @typedef {import("./trace_api.js").Attempt} Attempt
+ * @typedef {import("./trace_api.js").Consumer} Consumer
+ * @typedef {import("./trace_api.js").Unsearched} Unsearched
+ * @typedef {import("./trace_api.js").Search} Search
  */
 
 /** @type {Record<string, string>} */
 const KINDS = { group: "Consumer group", queue: "Queue", subscription: "Subscription" };
 /** The most partitions for which a search can be continued with a button. */
 const CONTINUATIONS = 5;
-/** The states in which a subscription can send a record again. */
-const FINISHED = ["done", "dead"];
 
 /** @param {Consumer} consumer */
 function stateOf({ state, limit }) {
@@ -50,19 +47,13 @@ function detailsOf({ due, deliveries, detail, attempts = [] }) {
 /**
  * One step of the timeline: a record and its consumers.
  * @param {string} topic
- * @param {string} raw The JSON text of a traced record.
+ * @param {import("./trace_api.js").Traced} traced
  * @param {() => void} reload Runs the trace again.
  */
-function step(topic, raw, reload) {
-  const found = members(raw);
-  const record = { ...decode(found.get("record")), topic };
-  /** @type {Consumer[]} */
-  const consumers = JSON.parse(found.get("consumers"));
+function step(topic, { record, consumers, excluded }, reload) {
   const place = `${topic}/${record.partition}:${record.offset}`;
   const link = (/** @type {Consumer} */ { kind, name }) => h("a", { href: `#/${kind}s/${encodeURIComponent(name)}` }, kind === "group" ? groupId(name) : name);
-  const excluded = Number(found.get("excluded") ?? 0);
-  const mayResend = (/** @type {Consumer} */ { kind, name, state }) => kind === "subscription" && FINISHED.includes(state)
-    && (may("read", "group", name) || may("alter", "group", name));
+  const mayResend = (/** @type {Consumer} */ one) => canResend(one) && (may("read", "group", one.name) || may("alter", "group", one.name));
   const resend = (/** @type {Consumer} */ one) => mayResend(one)
     && button("Send again", { "aria-label": `Send again: ${place} to ${one.name}`, onclick: () => resendDialog(one.name, record, reload) });
   const hasJob = (/** @type {Consumer} */ { kind, name, state }) => kind === "queue" && state !== "excluded" && mayOpenJobs(name, topic);
@@ -141,18 +132,14 @@ export function traceTab(root, signal, topic) {
     setText(status, "Searching…");
     results.replaceChildren();
     try {
-      const response = await request("GET", `/v1/topics/${encodeURIComponent(topic)}/trace`, { query, signal: own });
-      const found = members(await response.text());
-      const records = elements(found.get("records"));
-      /** @type {Search} */
-      const search = JSON.parse(found.get("search"));
+      const { records, search, warnings } = await readTrace(topic, query, own);
       const further = search.unsearched.slice(0, CONTINUATIONS).map((rest) => button(`Search further back in partition ${rest.partition}`, { onclick: () => trace(target, rest) }));
       const extent = "key" in target ? summary(records.length, search, within) : `Found ${plural(records.length, "record")} at ${target.position}.`;
       setText(status, search.attempts_since === undefined ? extent : `${extent} Attempts before ${time(search.attempts_since)} may be missing.`);
       results.replaceChildren(
-        ...JSON.parse(found.get("warnings")).map((/** @type {string} */ text) => notice("warning", "The trace is incomplete", sentence(text))),
+        ...warnings.map((text) => notice("warning", "The trace is incomplete", sentence(text))),
         h("div", { class: "row" }, further),
-        h("ol", { class: "timeline", "aria-label": "Records, oldest first" }, records.map((/** @type {string} */ raw) => step(topic, raw, reload))));
+        h("ol", { class: "timeline", "aria-label": "Records, oldest first" }, records.map((one) => step(topic, one, reload))));
     } catch (error) {
       if (own.aborted) return;
       setText(status, "");

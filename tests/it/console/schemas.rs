@@ -4,6 +4,7 @@ use pilgrimage::api::v1::{CompatibilityLevel, SchemaDefinition, SchemaType};
 use serde_json::json;
 
 use crate::cli::schemas::{OPTIONAL_NOTE, REQUIRED_NOTE, order};
+use crate::console::cluster::shows;
 use crate::console::{put, records};
 use crate::support::Node;
 use crate::support::webdriver::Browser;
@@ -122,5 +123,11 @@ async fn a_topic_is_bound_and_its_records_are_encoded_and_decoded_in_the_console
     browser.click("[name=decode]", None).await;
     let stored = Some("0x 00 00 00 00 01 82 80 80 80 80 80 80 20");
     browser.find(".record-value", stored).await;
+
+    let trace = format!("{}/#/topics/orders/trace?position=0:0", node.url());
+    browser.open(&trace).await;
+    browser.find(".timeline .record-value", Some(value)).await;
+    browser.click("nav a", Some("Schemas")).await;
+    shows(&browser, "main td", &[SUBJECT, "Avro", "1", "orders"]).await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }

@@ -61,6 +61,7 @@ async fn an_event_is_followed_from_its_source_to_its_customer() {
     assert_eq!(source["id_from"], "body");
     let reason = source["recent_refusals"][0]["detail"].as_str().unwrap();
     shows(&browser, ".refusals td.main", &[reason]).await;
+    shows(&browser, ".accepted-events .record-key", &[PAYLOADS[1]]).await;
 
     for name in ["refunded", "paid"] {
         visit("subscriptions").await;
@@ -98,4 +99,29 @@ async fn an_event_is_followed_from_its_source_to_its_customer() {
     let mut troubles = browser.troubles().await;
     troubles.retain(|it| !(it.contains("/v1/sources/billing") && it.contains("404")));
     assert_eq!(troubles, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_shows_its_own_events_after_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = dir.path().join("data");
+    let node = Node::start_in(&storage, &[]).await;
+    let provider = Caller::anonymous(&node).with_header("x-token", TOKEN);
+    for name in ["billing", "shop"] {
+        let settings =
+            json!({"topic": "events", "verify": "token", "header": "x-token", "secrets": [TOKEN]});
+        let (source, hook) = (format!("/v1/sources/{name}"), format!("/v1/hooks/{name}"));
+        provider.put(&source, settings).await.success();
+        provider.post(&hook, json!({"from": name})).await.success();
+    }
+    drop(node);
+    let node = Node::start_in(&storage, &[]).await;
+
+    let browser = Browser::start().await;
+    let page = format!("{}/#/sources/billing", node.url());
+    browser.open(&page).await;
+    let own = [r#"{"from":"billing"}"#];
+    shows(&browser, ".accepted-events .record-value", &own).await;
+    let last = "return /\\d:\\d\\d/.test(document.querySelector('.tile:last-child .tile-value').textContent)";
+    browser.until(last).await;
 }
