@@ -329,6 +329,13 @@ impl Browser {
             .await;
     }
 
+    /// Presses a key, given by its WebDriver code, wherever the focus is.
+    pub(crate) async fn press(&self, key: char) {
+        let steps = ["keyDown", "keyUp"].map(|step| json!({ "type": step, "value": key }));
+        let keyboard = json!({ "type": "key", "id": "keyboard", "actions": steps });
+        self.ask("/actions", json!({ "actions": [keyboard] })).await;
+    }
+
     /// What went wrong behind the page since it was opened: exceptions, broken policy, failed loads,
     /// dialogs that a script opened. Reading empties the list.
     pub(crate) async fn troubles(&self) -> Vec<String> {
