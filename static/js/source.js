@@ -116,9 +116,8 @@ export function source(root, signal, name) {
       const { body: one } = await json("GET", path, { signal });
       paint(one);
       health.update(findingsOf(one, report));
-      // The nodes forget this time when they restart.
-      const newest = await stored.update(one);
-      last.set(lastAccepted({ ...one, last_accepted_at: one.last_accepted_at ?? newest }), "in your time zone");
+      // The nodes forget this time when they restart. A slow read of the topic must not hold up the page.
+      stored.update(one).then((newest) => last.set(lastAccepted({ ...one, last_accepted_at: one.last_accepted_at ?? newest }), "in your time zone"));
       return one;
     },
   });

@@ -6,7 +6,6 @@ import { count, shortTime } from "./format.js";
 import { positionLink } from "./links.js";
 import { binaryKey, recordFacts } from "./record.js";
 import { may } from "./session.js";
-import { facts } from "./settings.js";
 import * as api from "./subscription_api.js";
 import { canResend, readTrace } from "./trace_api.js";
 
@@ -54,11 +53,12 @@ export function resendDialog(name, position, done) {
  */
 async function attemptDialog(name, attempt, maySend, signal) {
   const { topic, partition, offset, records } = attempt;
+  const facts = { Response: resultOf(attempt), Duration: `${count(attempt.duration_ms)} ms`, "webhook-id": attempt.id };
   const payload = h("div", {});
   const dialog = formDialog({
     title: `Attempt ${count(attempt.attempt)}, at ${shortTime(attempt.timestamp)}`,
     content: [
-      facts([["Response", resultOf(attempt), "response"], ["Duration", `${count(attempt.duration_ms)} ms`, "duration"], ["webhook-id", attempt.id, "id"]]),
+      h("dl", { class: "facts" }, Object.entries(facts).map(([label, value]) => h("div", {}, h("dt", {}, label), h("dd", {}, value)))),
       h("p", { class: "hint" }, "The body of a response is never shown, so that a subscription cannot be used to read other servers."),
       payload,
     ],
