@@ -1,13 +1,16 @@
 //! The cluster: `cluster status|reassign|lead|finalize|resume-retention|recover`.
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{Cluster, ClusterLevel, Copying, Finding, NodeMemory, ObjectStoreState};
+use pilgrimage::api::v1::{
+    Cluster, ClusterLevel, Copying, DryRunAction, Finding, NodeMemory, ObjectStoreState,
+};
 use pilgrimage::types::{BrokerId, Partition, TopicName};
 use serde::Serialize;
 use serde_json::json;
 
 use crate::commands::moving::{self, Wait};
 use crate::commands::object_storage;
+use crate::commands::previews::Change;
 use crate::commands::recover::{self, RecoverArgs};
 use crate::connection::target::Target;
 use crate::failure::Failure;
@@ -34,6 +37,9 @@ enum Action {
         nodes: Vec<BrokerId>,
         #[command(flatten)]
         wait: Wait,
+        /// Only show what it would give up.
+        #[arg(long, requires = "nodes")]
+        dry_run: bool,
     },
     /// Make an in-sync replica the leader of a partition.
     Lead {
@@ -47,12 +53,23 @@ enum Action {
         /// lost.
         #[arg(long)]
         unclean: bool,
+        /// Only show what it would give up.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Raise the cluster level after all nodes were upgraded. Older versions are refused afterwards.
-    Finalize,
+    Finalize {
+        /// Only show what it would give up.
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// End the hold on deletion by age that follows a restore or a jump of the clock. Records that are past their
     /// retention are then deleted.
-    ResumeRetention,
+    ResumeRetention {
+        /// Only show what it would give up.
+        #[arg(long)]
+        dry_run: bool,
+    },
     Recover(RecoverArgs),
 }
 
@@ -77,13 +94,23 @@ pub(crate) async fn run(args: ClusterArgs, target: &Target, output: Output) -> R
             };
             output.one(&status, || shown(&status))
         }
-        Action::Finalize => {
+        Action::Finalize { dry_run } => {
+            if dry_run {
+                return Change::new(DryRunAction::Finalize, "cluster", &"")
+                    .print(&client()?, output)
+                    .await;
+            }
             let level = client()?.finalize_upgrade().await?;
             output.one(&level, || {
                 format!("The cluster is at level {}.", level.level)
             })
         }
-        Action::ResumeRetention => {
+        Action::ResumeRetention { dry_run } => {
+            if dry_run {
+                return Change::new(DryRunAction::ResumeRetention, "cluster", &"")
+                    .print(&client()?, output)
+                    .await;
+            }
             let time = client()?.resume_retention().await?;
             output.one(&time, || "Deletion by age is not held any more.".to_owned())
         }
@@ -92,8 +119,15 @@ pub(crate) async fn run(args: ClusterArgs, target: &Target, output: Output) -> R
             partition,
             nodes,
             wait,
+            dry_run,
         } => {
             let client = client()?;
+            if dry_run {
+                return Change::new(DryRunAction::Reassign, "topic", &topic)
+                    .with(&json!({"partition": partition, "nodes": nodes}))?
+                    .print(&client, output)
+                    .await;
+            }
             client
                 .reassign(&topic, Partition(partition), &nodes)
                 .await?;
@@ -118,7 +152,14 @@ pub(crate) async fn run(args: ClusterArgs, target: &Target, output: Output) -> R
             partition,
             node,
             unclean,
+            dry_run,
         } => {
+            if dry_run {
+                return Change::new(DryRunAction::Elect, "topic", &topic)
+                    .with(&json!({"partition": partition, "node": node, "unclean": unclean}))?
+                    .print(&client()?, output)
+                    .await;
+            }
             let partition = Partition(partition);
             client()?.elect(&topic, partition, &node, unclean).await?;
             let done = json!({"topic": topic, "partition": partition.0, "leader": node});

@@ -36,6 +36,9 @@ enum Action {
         node: BrokerId,
         #[command(flatten)]
         wait: Wait,
+        /// Give up the replicas that no other node can take.
+        #[arg(long)]
+        force: bool,
         /// Only show what it would give up.
         #[arg(long)]
         dry_run: bool,
@@ -80,6 +83,7 @@ pub(crate) async fn run(args: NodeArgs, target: &Target, output: Output) -> Resu
         Action::Drain {
             node,
             wait,
+            force,
             dry_run,
         } => {
             if dry_run {
@@ -87,7 +91,10 @@ pub(crate) async fn run(args: NodeArgs, target: &Target, output: Output) -> Resu
                     .print(&client, output)
                     .await;
             }
-            client.drain_node(&node, true).await?;
+            match force {
+                true => client.force_drain_node(&node).await?,
+                false => client.drain_node(&node, true).await?,
+            }
             if wait.wait {
                 moving::node(&client, &node).await?;
             }

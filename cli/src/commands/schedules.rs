@@ -211,6 +211,7 @@ fn describe(one: &Schedule) -> String {
         ("Timing", timing(one)),
         ("Missed", output::word(&one.missed)),
         ("Next", shown(one.next_time.as_deref())),
+        ("Upcoming", output::list(&one.next_times)),
         ("Last", shown(one.last_time.as_deref())),
         ("Written", count(one.written)),
         ("Skipped", count(one.skipped)),

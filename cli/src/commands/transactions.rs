@@ -1,9 +1,10 @@
 //! The transactions of Kafka producers: `transaction list|abort`.
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::KafkaTransaction;
+use pilgrimage::api::v1::{DryRunAction, KafkaTransaction};
 use serde_json::json;
 
+use crate::commands::previews::Change;
 use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::output::{self, Output, printer};
@@ -23,6 +24,9 @@ enum Action {
     Abort {
         /// The producer's transactional.id.
         id: String,
+        /// Only show what it would give up.
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 
@@ -43,7 +47,12 @@ pub(crate) async fn run(
             }
             output.many(&list.transactions, || table(&list.transactions))
         }
-        Action::Abort { id } => {
+        Action::Abort { id, dry_run } => {
+            if dry_run {
+                return Change::new(DryRunAction::Abort, "transaction", &id)
+                    .print(&client, output)
+                    .await;
+            }
             let aborted = client.abort_kafka_transaction(&id).await;
             aborted.map_err(|error| Failure::listed_by(error, "transaction"))?;
             output.one(&json!({"aborted": id}), || {

@@ -1,7 +1,7 @@
 //! The cluster level: showing it, and raising it after a rolling upgrade.
 
 use super::{Admin, ClusterError};
-use pilgrimage_api::v1::{ClusterLevel, NodeLevels};
+use pilgrimage_api::v1::{ClusterLevel, Loss, NodeLevels};
 use pilgrimage_core::types::Code;
 use pilgrimage_metadata::level::Levels;
 use pilgrimage_node::membership::level;
@@ -40,17 +40,26 @@ impl Admin {
         }
     }
 
-    /// Raises the cluster to the highest level that this version supports.
-    pub async fn finalize_upgrade(&self) -> Result<ClusterLevel, ClusterError> {
-        let node = &self.node;
+    /// What finalizing gives up. None if the cluster is at the highest level already.
+    pub async fn loss_of_finalizing(&self) -> Result<Option<Loss>, ClusterError> {
         // A node that has just joined counts too.
-        node.latest_catalog().await;
-        let before = self.cluster_level().await;
-        if Levels::OWN.max <= before.level {
-            return Ok(before);
+        self.node.latest_catalog().await;
+        let (before, target) = (self.cluster_level().await, Levels::OWN.max);
+        if target <= before.level {
+            return Ok(None);
         }
         if let Some(reason) = obstacle(&before.nodes) {
             return Err(ClusterError::Refused(reason, Code::Conflict));
+        }
+        let detail = format!("ends the way back to any version that lacks cluster level {target}");
+        Ok(Some(Loss::new(detail)))
+    }
+
+    /// Raises the cluster to the highest level that this version supports.
+    pub async fn finalize_upgrade(&self) -> Result<ClusterLevel, ClusterError> {
+        let node = &self.node;
+        if self.loss_of_finalizing().await?.is_none() {
+            return Ok(self.cluster_level().await);
         }
         let raised = level::raise(node).await;
         raised.map_err(|error| ClusterError::Refused(error.to_string(), error.code()))?;

@@ -14,6 +14,7 @@ mod kafka;
 mod kafka_cluster;
 mod level;
 mod load;
+mod losses;
 mod memory;
 mod object_storage;
 pub mod peer_server;

@@ -53,15 +53,35 @@ where
 }
 
 impl Admin {
-    /// Makes a node give everything away, or keep what it has.
+    /// Makes a node give everything away, or keep what it has. A drain is refused if no other node can take a replica.
     pub async fn drain_node(&self, name: &BrokerId, drain: bool) -> Result<(), ClusterError> {
+        // A node that has just joined counts too.
+        self.node.latest_catalog().await;
         let id = self.node_named(name)?;
-        self.order(match drain {
-            true => Command::DrainNode { id },
-            false => Command::UndrainNode { id },
-        })
-        .await?;
-        Ok(())
+        if !drain {
+            return self.order(Command::UndrainNode { id }).await.map(drop);
+        }
+        self.check_drain(id)?;
+        self.force_drain(name).await
+    }
+
+    /// Drains a node even if its partitions then have fewer replicas.
+    pub async fn force_drain(&self, name: &BrokerId) -> Result<(), ClusterError> {
+        let id = self.node_named(name)?;
+        self.order(Command::DrainNode { id }).await.map(drop)
+    }
+
+    /// Refuses a drain that needs force. One that is under way may be repeated, as after a lost response.
+    pub fn check_drain(&self, id: NodeId) -> Result<(), ClusterError> {
+        let is_draining = self.node.view().node(id).is_some_and(|it| it.draining);
+        let Some(loss) = self.loss_of_drain(id).filter(|_| !is_draining) else {
+            return Ok(());
+        };
+        let text = format!(
+            "draining node {} {loss}. Add or start a node first, or use --force (force=true) to accept that",
+            self.name_of(id)
+        );
+        Err(ClusterError::Refused(text, Code::Conflict))
     }
 
     /// Forgets a node that holds nothing and is not running.
@@ -124,14 +144,13 @@ impl Admin {
         matches!(response, Ok(Ok((true, _))))
     }
 
-    /// Moves a partition's replicas to these nodes, the first of them preferred as leader.
-    #[boxed]
-    pub async fn reassign(
+    /// The nodes of these names, if they are as many as the partition needs.
+    pub(super) fn replicas_named(
         &self,
         topic: &TopicName,
         partition: Partition,
         nodes: &[BrokerId],
-    ) -> Result<Arc<PartitionRecord>, ClusterError> {
+    ) -> Result<Vec<NodeId>, ClusterError> {
         let nodes: Result<Vec<NodeId>, _> =
             nodes.iter().map(|node| self.node_named(node)).collect();
         let replicas = nodes?;
@@ -154,6 +173,18 @@ impl Admin {
             );
             return Err(ClusterError::Refused(text, Code::InvalidRequest));
         }
+        Ok(replicas)
+    }
+
+    /// Moves a partition's replicas to these nodes, the first of them preferred as leader.
+    #[boxed]
+    pub async fn reassign(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        nodes: &[BrokerId],
+    ) -> Result<Arc<PartitionRecord>, ClusterError> {
+        let replicas = self.replicas_named(topic, partition, nodes)?;
         self.change_partition(topic, partition, |topic, partition, record| {
             Command::Reassign {
                 topic,
@@ -320,7 +351,7 @@ impl Admin {
 
     /// Refuses to give more up than must be: of the copies that can be asked, the one that goes
     /// furthest is to lead. Answers where it ends, and the record by which that was decided.
-    async fn check_furthest(
+    pub(super) async fn check_furthest(
         &self,
         topic: &TopicName,
         partition: Partition,

@@ -351,12 +351,11 @@ impl Owner {
         if view.borrow().nodes().len() < 2 || !has_something_alone(&view.borrow()) {
             return;
         }
-        let drain = async |drain| self.own.drain_node(leaving.id(), drain).await;
         let moved = async {
-            drain(true).await?;
+            self.own.force_drain_node(leaving.id()).await?;
             // The store outlives this: it belongs to the node's own broker.
             let _ = view.wait_for(|view| !has_something_alone(view)).await;
-            drain(false).await
+            self.own.drain_node(leaving.id(), false).await
         };
         match tokio::time::timeout(TAKE_OVER, moved).await {
             Ok(Ok(())) => {}

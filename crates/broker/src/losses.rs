@@ -1,4 +1,4 @@
-//! Counts what changes of topics, consumers and nodes would give up now. It also names objects that the caller may not
+//! Counts what changes of topics and consumers would give up now. It also names objects that the caller may not
 //! see.
 
 use futures_util::{StreamExt, stream};
@@ -9,8 +9,8 @@ use crate::{QueuePartition, TopicError};
 use pilgrimage_api::v1::{Loss, ObjectKind, ObjectName, loss_rules};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{
-    CleanupPolicy, GroupName, NodeId, Offset, Partition, Timestamp, TopicConfig, TopicId,
-    TopicName, TopicPatch,
+    CleanupPolicy, GroupName, Offset, Partition, Timestamp, TopicConfig, TopicId, TopicName,
+    TopicPatch,
 };
 
 const LOOKUPS_AT_ONCE: usize = 16;
@@ -218,25 +218,24 @@ impl Features {
         Vec::from_iter((count != 0).then(|| loss.counting(Some(count), "partitions")))
     }
 
-    /// What the cluster loses if a node is drained or replaced.
-    pub fn losses_of_node(&self, node: NodeId) -> Vec<Loss> {
-        let view = self.node.view();
-        let is_live = view.node(node).is_some_and(|it| it.status.is_live());
-        let others = view.nodes().filter(|it| it.id != node && !it.draining);
-        let others = Vec::from_iter(others.filter(|it| it.status.is_live()).map(|it| it.id));
-        let (mut homeless, mut only_here) = (0, 0);
-        for (_, _, record) in view.partitions() {
-            let holds = |id: NodeId| record.replicas.iter().any(|it| it.node == id);
-            homeless += u64::from(holds(node) && others.iter().all(|it| holds(*it)));
-            let mut complete = record.isr.union(&record.elr);
-            only_here += u64::from(!is_live && holds(node) && complete.all(|it| *it == node));
+    /// What retention deletes if the hold on deletion by age ends now.
+    #[boxed]
+    pub async fn losses_of_retention(&self) -> Result<Vec<Loss>, TopicError> {
+        let (hold, view) = (self.admin.time().describe().await.hold, self.node.view());
+        let mut losses = Vec::new();
+        for expiring in hold.map(|it| it.expiring).unwrap_or_default() {
+            let name = TopicName::try_from(expiring.topic.as_str())?;
+            let Some(topic) = view.topic(&name) else {
+                continue;
+            };
+            let limits = (topic.settings.retention_ms, None);
+            let count = self.records_beyond(&name, topic.id, limits).await?;
+            let loss = Loss::new(format!(
+                "removes the records of topic {name} that are past their retention"
+            ));
+            let loss = loss.of_object(ObjectName::new(ObjectKind::Topic, name.as_str()));
+            losses.push(loss.counting(count, "records"));
         }
-        let all = [
-            Loss::new("has no other node for some of its replicas")
-                .counting(Some(homeless), "replicas"),
-            Loss::new("gives up the only complete replica of partitions, unless the node returns")
-                .counting(Some(only_here), "partitions"),
-        ];
-        all.into_iter().filter(|it| it.count != Some(0)).collect()
+        Ok(losses)
     }
 }

@@ -101,7 +101,7 @@ impl Client {
     /// Makes a node give everything away (`drain`), or keep what it has.
     ///
     /// # Errors
-    /// Any [`ClientError`].
+    /// `conflict` if no other node can take one of its replicas; any [`ClientError`].
     pub async fn drain_node(&self, node: &BrokerId, drain: bool) -> Result<(), ClientError> {
         let method = match drain {
             true => Method::POST,
@@ -109,6 +109,16 @@ impl Client {
         };
         let path = format!("/v1/nodes/{node}/drain");
         self.request(method, &path).answer().await.map(drop)
+    }
+
+    /// Drains a node even if its partitions then have fewer replicas.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn force_drain_node(&self, node: &BrokerId) -> Result<(), ClientError> {
+        let call = self.request(Method::POST, &format!("/v1/nodes/{node}/drain"));
+        let call = call.with(|request| request.query(&[("force", true)]));
+        call.answer().await.map(drop)
     }
 
     /// Gives what a node has to another one, or to whichever nodes placement chooses, and has it

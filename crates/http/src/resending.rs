@@ -7,15 +7,17 @@ use super::error::ApiError;
 use super::extract::{Json, Params, page_limit};
 use super::subscriptions::{Name, wire};
 use crate::AdmittedApp;
+use crate::dry_run::{PreviewParams, Step};
 use pilgrimage_api::v1::{
-    AttemptQuery, DeliveryAttempt, DeliveryAttempts, Problem, ReplayRequest, Subscription,
+    AttemptQuery, DeliveryAttempt, DeliveryAttempts, DryRunAction, Problem, ReplayRequest,
+    Subscription,
 };
 use pilgrimage_broker::From as Start;
 use pilgrimage_broker::subscriptions::AttemptSearch;
 use pilgrimage_core::types::Timestamp;
 
 /// The time that `since` names; none for `earliest`.
-fn since(text: Option<&str>, app: &AdmittedApp) -> Result<Option<Timestamp>, ApiError> {
+pub(crate) fn since(text: Option<&str>, app: &AdmittedApp) -> Result<Option<Timestamp>, ApiError> {
     match start(text, app) {
         Ok(Start::Earliest) => Ok(None),
         Ok(Start::Timestamp(time)) => Ok(Some(time)),
@@ -82,7 +84,7 @@ pub(super) async fn resend_push_message(
 ///
 /// They meet the present filter. Cancelled records stay cancelled, and earlier ones that are pending stay pending.
 #[utoipa::path(post, path = "/v1/subscriptions/{name}/replay", tag = "Subscriptions",
-    params(("name" = String, Path, description = "Name of the subscription")),
+    params(("name" = String, Path, description = "Name of the subscription"), PreviewParams),
     request_body = ReplayRequest,
     responses(
         (status = 200, body = Subscription),
@@ -92,8 +94,12 @@ pub(super) async fn replay_subscription(
     app: AdmittedApp,
     Name(name): Name,
     caller: Caller,
+    Params(params): Params<PreviewParams>,
     Json(request): Json<ReplayRequest>,
 ) -> Result<axum::Json<Subscription>, ApiError> {
+    let body = serde_json::json!(request).to_string();
+    let step = Step::new(DryRunAction::Replay, "subscription", name.as_str()).with(body.as_bytes());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let since = since(Some(&request.since), &app)?;
     let status = app.subscriptions.replay(caller.user(), &name, since);
     Ok(axum::Json(wire(status.await?, None)))

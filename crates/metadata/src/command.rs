@@ -7,7 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::view::{DeletedTopic, NodeEntry, NodeStatus, TopicEntry};
+use super::state::State;
+use super::view::{DeletedTopic, NodeEntry, NodeStatus, TopicEntry, View};
 use pilgrimage_core::replication::control::{AlterAnswer, AlterPartition, ReassignRefused};
 use pilgrimage_core::types::{
     BrokerId, Code, Durability, Incarnation, InvalidSettings, LeaderEpoch, NodeId, Offset,
@@ -269,6 +270,16 @@ pub struct Registration {
     pub heirs: Heirs,
     /// When the process started.
     pub at: Timestamp,
+}
+
+impl Command {
+    /// Tries a command for a node or a partition on a copy of `view`.
+    ///
+    /// # Errors
+    /// The refusal that it would get.
+    pub fn rehearse(&self, view: &View) -> Result<(), Rejected> {
+        State::of_view(view).apply(self, &mut Vec::new()).map(drop)
+    }
 }
 
 impl Registration {

@@ -590,6 +590,24 @@ impl Subscriptions {
         Ok(offsets.collect())
     }
 
+    /// The definition, for a caller who may redrive its dead letters.
+    async fn redrivable(
+        &self,
+        user: Option<&Authenticated>,
+        name: &GroupName,
+    ) -> Result<Definition> {
+        let definition = self.definition(user, Operation::Describe, name).await?;
+        definition.check_managing(user, Operation::Alter)?;
+        definition.audit(user);
+        if let Some(user) = user {
+            for topic in &definition.settings.topics {
+                user.authorize(Operation::Write, &Resource::Topic(topic.clone()))
+                    .await?;
+            }
+        }
+        Ok(definition)
+    }
+
     /// Appends up to `max` dead letters to their source topics again, marked for this subscription.
     #[boxed]
     pub async fn redrive_subscription(
@@ -599,16 +617,8 @@ impl Subscriptions {
         max: usize,
         portion: Portion,
     ) -> Result<RedrivenPortion> {
-        let definition = self.definition(user, Operation::Describe, name).await?;
-        definition.check_managing(user, Operation::Alter)?;
-        definition.audit(user);
+        let definition = self.redrivable(user, name).await?;
         let topics = &definition.settings.topics;
-        if let Some(user) = user {
-            for topic in topics {
-                user.authorize(Operation::Write, &Resource::Topic(topic.clone()))
-                    .await?;
-            }
-        }
         if !matches!(portion, Portion::Next(_)) {
             self.settle_before_redrive(&Arc::new(definition.clone()), max)
                 .await;

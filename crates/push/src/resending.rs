@@ -7,7 +7,7 @@ use crate::history::{QueueId, set_key};
 use crate::operations::conflict;
 use crate::pending::{Delivery, Pending};
 use crate::{Definition, Endpoint, SubscriptionError, SubscriptionStatus, Subscriptions};
-use pilgrimage_api::v1::DeliveryAttempt;
+use pilgrimage_api::v1::{DeliveryAttempt, Loss};
 use pilgrimage_core::auth::Operation;
 use pilgrimage_core::record::{Lineage, RedrivenCopy, StoredRecord};
 use pilgrimage_core::tasks::boxed;
@@ -115,14 +115,13 @@ impl Subscriptions {
         }
     }
 
-    /// Sends all records again, or those since a time.
-    #[boxed]
-    pub async fn replay(
+    /// The definition, if the caller may replay it from this time.
+    async fn replayable(
         &self,
         user: Option<&Authenticated>,
         name: &GroupName,
         since: Option<Timestamp>,
-    ) -> Result<SubscriptionStatus> {
+    ) -> Result<Definition> {
         let definition = self.managed(user, name).await?;
         let (settings, now) = (&definition.settings, self.node.now());
         if let Some(user) = user {
@@ -140,6 +139,45 @@ impl Subscriptions {
                  or raise give_up_after first",
             ));
         }
+        Ok(definition)
+    }
+
+    /// What a replay would repeat, and whether it would have to wait.
+    #[boxed]
+    pub async fn losses_of_replay(
+        &self,
+        user: Option<&Authenticated>,
+        name: &GroupName,
+        since: Option<Timestamp>,
+    ) -> Result<Vec<Loss>> {
+        let definition = self.replayable(user, name, since).await?;
+        let (topics, from) = (
+            &definition.settings.topics,
+            since.map_or(Start::Earliest, Start::Timestamp),
+        );
+        let count = self
+            .queues
+            .count_rewind(&definition.queue, topics, from)
+            .await?;
+        let repeated =
+            Loss::new("repeats the records since that time, unless its filter excludes them");
+        let mut losses = vec![repeated.counting(Some(count), "records")];
+        if definition.paused.is_some() {
+            losses.push(Loss::new("sends nothing until the subscription is resumed"));
+        }
+        Ok(losses)
+    }
+
+    /// Sends all records again, or those since a time.
+    #[boxed]
+    pub async fn replay(
+        &self,
+        user: Option<&Authenticated>,
+        name: &GroupName,
+        since: Option<Timestamp>,
+    ) -> Result<SubscriptionStatus> {
+        let definition = self.replayable(user, name, since).await?;
+        let settings = &definition.settings;
         let begins_before = |changed: Timestamp| since.is_none_or(|since| since <= changed);
         if definition.filter_changed_at.is_some_and(begins_before) {
             self.forget_earlier_filters(&definition).await?;

@@ -341,6 +341,7 @@ impl UserSchedules<'_> {
             .now()
             .max(progress.map(|it| it.through).unwrap_or_default());
         let next_time = of.since.and(of.timetable()?.after(from));
+        let next_times = next_time.map(|_| of.timing.forecast(from)).transpose()?;
         let runner = of.since.and(runner_of(&node.view(), &group));
         let may_delete = of.check_managing(self.user, Operation::Delete).is_ok();
         let (cron, timezone, every_ms) = match of.timing {
@@ -366,6 +367,7 @@ impl UserSchedules<'_> {
             owner: of.owner.map(|owner| owner.name),
             created_at: of.created_at.rfc3339(),
             next_time: next_time.map(Timestamp::rfc3339),
+            next_times: next_times.unwrap_or_default(),
             last_time: progress.and_then(|it| it.last).map(Timestamp::rfc3339),
             written: progress.map(|it| it.written),
             skipped: progress.map(|it| it.skipped),

@@ -17,6 +17,8 @@ use pilgrimage_messaging::definitions::Refused;
 
 /// How late a time may be before it counts as missed.
 pub(crate) const GRACE_MS: i64 = 5_000;
+/// How many due times a forecast has.
+const FORECAST: usize = 5;
 /// Most missed times that `all` writes.
 const CATCH_UP: usize = 1_000;
 /// Most missed times that one plan skips, so that a long outage does not block a thread.
@@ -150,6 +152,19 @@ impl Timing {
         Err(format!(
             "every \"{every:.64}\" is not a duration from 1s to 366d, such as 30s or 1h{hint}"
         ))
+    }
+
+    /// The first few due times after `time`, each with the offset that the zone has then.
+    pub(crate) fn forecast(&self, time: Timestamp) -> Result<Vec<String>, Refused> {
+        let timetable = self.parse().map_err(|why| invalid("cron", why))?;
+        let zone = match &timetable {
+            Timetable::Cron(_, zone) => zone.clone(),
+            _ => TimeZone::UTC,
+        };
+        let times = std::iter::successors(timetable.after(time), |it| timetable.after(*it));
+        let times = times.map_while(|it| jiff::Timestamp::from_millisecond(it.0).ok());
+        let shown = times.map(|it| it.display_with_offset(zone.to_offset(it)).to_string());
+        Ok(shown.take(FORECAST).collect())
     }
 
     pub(crate) fn parse(&self) -> Result<Timetable, String> {

@@ -151,7 +151,7 @@ async fn a_node_that_gains_leaderships_as_it_is_drained_fails_no_request() {
         // The drain starts while some moves are under way. Those that come after it are refused.
         let first: Vec<_> = moves.by_ref().take(round % 3).collect().await;
         let (rest, drained) =
-            tokio::join!(moves.collect::<Vec<_>>(), client.drain_node(&name, true));
+            tokio::join!(moves.collect::<Vec<_>>(), client.force_drain_node(&name));
         drained.unwrap();
         gained += first.iter().chain(&rest).flatten().count();
         client.drain_node(&name, false).await.unwrap();

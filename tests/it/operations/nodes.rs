@@ -121,6 +121,15 @@ async fn topics_get_more_copies_as_nodes_come_and_ask_for_fewer_when_they_are_go
     };
     assert_eq!((asks(&mine).await, asks(&fixed).await), ((3, 2), (1, 1)));
 
+    let refused = client.drain_node(&"three".parse().unwrap(), true).await;
+    let refused = refused.unwrap_err();
+    assert_eq!(refused.code(), Some(Code::Conflict), "{refused}");
+    assert!(refused.to_string().contains("--force"), "{refused}");
+    let tried = cluster.told(&["node", "drain", "three", "--dry-run"]);
+    assert!(tried.contains("It needs --force"), "{tried}");
+    assert!(!cluster.told(&["node", "list"]).contains("draining"));
+    cluster.told(&["node", "drain", "three", "--force"]);
+    // A drain that has begun may be repeated.
     cluster.told(&["node", "drain", "three", "--wait"]);
     assert!(cluster.nodes.remove(2).terminate().success());
     cluster.told(&["node", "remove", "three"]);
@@ -153,7 +162,7 @@ async fn groups_go_on_in_a_cluster_that_shrinks_to_one_node() {
     // Those that have decided for the others go first.
     for (left, leaver) in [(3, None), (2, Some("one")), (1, Some("two"))] {
         if let Some(leaver) = leaver {
-            let said = cluster.told(&["node", "drain", leaver, "--wait"]);
+            let said = cluster.told(&["node", "drain", leaver, "--force", "--wait"]);
             assert_eq!(said, format!("Node {leaver} holds no replicas.\n"));
             assert!(cluster.nodes.remove(0).terminate().success());
             let said = cluster.told(&["node", "remove", leaver]);
@@ -321,6 +330,20 @@ async fn an_unclean_election_takes_the_copy_that_has_most() {
     assert!(
         refused.to_string().contains("node four has more"),
         "{refused}"
+    );
+    let lead = [
+        "cluster",
+        "lead",
+        "orders",
+        "0",
+        "four",
+        "--unclean",
+        "--dry-run",
+    ];
+    let tried = cluster.told(&lead);
+    assert!(
+        tried.contains("offline replicas have, from offset 2 on"),
+        "{tried}"
     );
     client
         .elect(topic, Partition(0), &four, true)

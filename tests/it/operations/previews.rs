@@ -5,10 +5,12 @@ use serde_json::{Value, json};
 
 use crate::support::Node;
 use crate::support::caller::{Caller, Reply};
+use crate::support::cluster::Cluster;
 use crate::support::receiver::{Receiver, status};
 use crate::support::server::Server;
 use crate::support::shell::Shell;
 use crate::support::sqs::sqs;
+use crate::support::wait_until;
 
 /// Tries a step such as `delete topic t`, and returns its result.
 async fn dry_run(api: &Caller, step: &str, settings: Value) -> Value {
@@ -367,4 +369,142 @@ async fn a_preview_needs_the_right_to_the_change_and_names_no_hidden_queue() {
         losses(&tried),
         json!([["removes its records", 1], [hidden, null]])
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replay_counts_its_records_and_waits_only_if_its_preview_has_said_so() {
+    let shell = Shell::start(&[]).await;
+    let (api, receiver) = (
+        Caller::anonymous(&shell.node),
+        Receiver::start(|_| status(200)),
+    );
+    api.topic("t", &["a", "b"]).await;
+    let settings = json!({"topics": ["t"], "url": receiver.url, "start": "latest"});
+    api.put("/v1/subscriptions/s", settings).await.success();
+    let (path, all) = (
+        "/v1/subscriptions/s/replay",
+        || json!({"since": "earliest"}),
+    );
+    let running = dry_run(&api, "replay subscription s", all()).await;
+    assert_eq!(running["losses"][0]["count"], 2);
+    shell.line("subscription pause s").ok();
+    let refused = api.post(&on_condition(path, &running), all()).await;
+    refused.failed(409, "until the subscription is resumed");
+
+    let tried = shell.line("subscription replay s --since earliest --dry-run");
+    assert!(tried.text().contains("(2 records)"), "{}", tried.text());
+    assert_eq!(api.get("/v1/subscriptions/s").await.ok()["backlog"], 0);
+    let paused = dry_run(&api, "replay subscription s", all()).await;
+    let replayed = api.post(&on_condition(path, &paused), all()).await;
+    assert_eq!(replayed.ok()["backlog"], 2);
+}
+
+#[tokio::test]
+async fn a_binding_and_a_subject_go_only_while_their_previews_hold() {
+    let shell = Shell::start(&[]).await;
+    let api = Caller::anonymous(&shell.node);
+    let register = async |subject: &str, schema: &str| {
+        let schema = json!({"schemaType": "JSON", "schema": schema});
+        api.post(&format!("/subjects/{subject}/versions"), schema)
+            .await
+            .success();
+    };
+    api.topic("t", &[]).await;
+    register("a", r#"{"type": "string"}"#).await;
+    register("b", "{}").await;
+    let (path, to) = (
+        "/v1/topics/t/schema",
+        |subject| json!({"value": {"subject": subject}}),
+    );
+    let missing = dry_run(&api, "bind topic t", to("c")).await;
+    assert!(missing["refusal"].is_object(), "{missing}");
+    let to_a = dry_run(&api, "bind topic t", to("a")).await;
+    let other = api.put(&on_condition(path, &to_a), to("b")).await;
+    other.failed(409, "values do not match subject b");
+    api.put(&on_condition(path, &to_a), to("a")).await.success();
+    let unbinding = dry_run(&api, "bind topic t", json!({})).await;
+    shell.line("schema bind t --value b").ok();
+    let unbound = api.delete(&on_condition(path, &unbinding)).await;
+    unbound.failed(409, "stops validating values against subject b");
+    for (line, says) in [
+        ("schema unbind t", "against subject b"),
+        ("schema bind t --key a", "keys do not match subject a"),
+        ("schema delete a", "removes its versions (1 version)"),
+    ] {
+        let tried = shell.line(&format!("{line} --dry-run"));
+        assert!(tried.text().contains(says), "{}", tried.text());
+    }
+    assert_eq!(api.get(path).await.ok(), to("b"));
+
+    let one = dry_run(&api, "delete schema a", Value::Null).await;
+    register("a", "{}").await;
+    api.delete(&on_condition("/subjects/a", &one))
+        .await
+        .expect(409);
+    let two = dry_run(&api, "delete schema a", Value::Null).await;
+    let deleted = api.delete(&on_condition("/subjects/a", &two)).await;
+    assert_eq!(deleted.ok(), json!([1, 2]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_election_says_that_it_may_not_last_unless_the_partition_was_placed() {
+    let cluster = Cluster::start().await;
+    let api = Caller::anonymous(&cluster.nodes[0]);
+    cluster.told(&["topic", "create", "t", "-p", "1", "-r", "2"]);
+    cluster.in_sync("t", 2).await;
+    let partition = async || api.get("/v1/topics/t/partitions").await.ok()["partitions"][0].take();
+    let held = partition().await["replicas"].take();
+    let mut all = ["one", "two", "three"];
+    all.sort_by_key(|name| held.as_array().unwrap().iter().position(|it| it == name));
+    let [outside, first, second] = all;
+    let elect = |node| dry_run(&api, "elect topic t", json!({"partition": 0, "node": node}));
+    assert_eq!(elect(outside).await["refusal"]["code"], "conflict");
+    let balanced = cluster.told(&["cluster", "lead", "t", "0", second, "--dry-run"]);
+    assert!(balanced.contains("may be undone"), "{balanced}");
+    let leader = "/v1/topics/t/partitions/0/leader?if_preview=p";
+    let unaware = api.put(leader, json!({"node": second})).await;
+    unaware.failed(409, "may be undone");
+
+    let path = "/v1/topics/t/partitions/0/replicas";
+    let wanted = json!({"partition": 0, "nodes": [first, outside]});
+    let shown = dry_run(&api, "reassign topic t", wanted).await;
+    let printed = cluster.told(&["cluster", "reassign", "t", "0", first, outside, "--dry-run"]);
+    assert!(
+        printed.contains(&format!("deletes the replica on node {second}")),
+        "{printed}"
+    );
+    let path = on_condition(path, &shown);
+    let other = api.put(&path, json!({"nodes": [second, outside]})).await;
+    other.failed(409, &format!("deletes the replica on node {first}"));
+    api.put(&path, json!({"nodes": [first, outside]}))
+        .await
+        .success();
+    wait_until("the move to end", || async {
+        partition().await["replicas"] == json!([first, outside])
+    })
+    .await;
+    let placed = elect(outside).await;
+    assert_eq!(
+        (losses(&placed), &placed["preview"]),
+        (json!([]), &json!("p"))
+    );
+}
+
+#[tokio::test]
+async fn the_dry_runs_of_operators_need_their_rights() {
+    let server = Server::start().await;
+    server.admin.topic("t", &[]).await;
+    let viewer = server.admin.user("vera", &["viewer"]).await;
+    for (action, kind) in [
+        ("drain", "node"),
+        ("elect", "topic"),
+        ("reassign", "topic"),
+        ("bind", "topic"),
+        ("abort", "transaction"),
+        ("resume_retention", "cluster"),
+        ("finalize", "cluster"),
+    ] {
+        let step = json!({"step": {"action": action, "kind": kind, "name": "t"}});
+        viewer.post("/v1/dry-run", step).await.expect(403);
+    }
 }

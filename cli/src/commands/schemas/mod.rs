@@ -11,6 +11,7 @@ use pilgrimage::client::{Client, RegistryClientError};
 use pilgrimage::types::TopicName;
 use serde_json::json;
 
+use crate::commands::previews::Change;
 use crate::connection::target::Target;
 use crate::failure::{Exit, Failure};
 use crate::input;
@@ -108,6 +109,9 @@ struct DeleteArgs {
     /// Do not ask for confirmation.
     #[arg(long, short)]
     yes: bool,
+    /// Only show what it would give up.
+    #[arg(long, conflicts_with_all = ["version", "permanent"])]
+    dry_run: bool,
 }
 
 impl From<RegistryClientError> for Failure {
@@ -290,6 +294,11 @@ async fn delete(
     output: Output,
 ) -> Result<(), Failure> {
     let subject = args.subject.as_str();
+    if args.dry_run {
+        return Change::deletion("schema", &subject)
+            .print(client, output)
+            .await;
+    }
     let what = match args.version {
         Some(version) => format!("version {version} of subject {subject}"),
         None => format!("subject {subject}"),

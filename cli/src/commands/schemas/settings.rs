@@ -2,13 +2,14 @@
 
 use clap::{ArgGroup, Args};
 use pilgrimage::api::v1::{
-    CompatibilityLevel, CompatibilityPolicy, RegistryConfig, RegistryMode, SubjectBinding,
-    TopicSchema,
+    CompatibilityLevel, CompatibilityPolicy, DryRunAction, RegistryConfig, RegistryMode,
+    SubjectBinding, TopicSchema,
 };
 use pilgrimage::client::Client;
 use pilgrimage::types::TopicName;
 use serde_json::json;
 
+use crate::commands::previews::Change;
 use crate::failure::Failure;
 use crate::output::{self, Output};
 
@@ -59,6 +60,9 @@ pub(super) struct BindArgs {
     /// Whether all keys are converted to one form, as latest_per_key needs. Keys that do not fit it are refused.
     #[arg(long, group = "part", value_name = "BOOL")]
     one_key_form: Option<bool>,
+    /// Only show what it would give up.
+    #[arg(long, conflicts_with = "one_key_form")]
+    dry_run: bool,
 }
 
 #[derive(Debug, Args)]
@@ -71,6 +75,9 @@ pub(super) struct UnbindArgs {
     /// Only for keys.
     #[arg(long)]
     key: bool,
+    /// Only show what it would give up.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Refuses `schema mode import`, which would show the mode of a subject named "import" and look like a success.
@@ -137,6 +144,10 @@ pub(super) async fn bind(args: BindArgs, client: &Client, output: Output) -> Res
     if let Some(subject) = args.key {
         schema = schema.with_key(subject);
     }
+    if args.dry_run {
+        let change = Change::new(DryRunAction::Bind, "topic", &args.topic);
+        return change.with(&schema)?.print(client, output).await;
+    }
     match args.one_key_form {
         Some(one_form) => {
             let bound = client.set_topic_schema_with_key_form(&args.topic, &schema, one_form);
@@ -155,6 +166,10 @@ pub(super) async fn unbind(
     let mut schema = client.topic_schema(&args.topic).await?;
     schema.value.take_if(|_| args.value || !args.key);
     schema.key.take_if(|_| args.key || !args.value);
+    if args.dry_run {
+        let change = Change::new(DryRunAction::Bind, "topic", &args.topic);
+        return change.with(&schema)?.print(client, output).await;
+    }
     if schema == TopicSchema::default() {
         client.delete_topic_schema(&args.topic).await?;
     } else {

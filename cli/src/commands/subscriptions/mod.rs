@@ -140,6 +140,9 @@ enum Action {
         /// The time of the first record (2026-01-31, RFC 3339, -1h, timestamp:MILLISECONDS), or earliest.
         #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
         since: String,
+        /// Only show what it would give up.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Retry now: end all backoffs, and the wait that the endpoint has asked for.
     Retry {
@@ -315,7 +318,17 @@ pub(crate) async fn run(
             );
             print_attempt(attempt.await.map_err(failure)?, "delivery", output)
         }
-        Action::Replay { name, since } => {
+        Action::Replay {
+            name,
+            since,
+            dry_run,
+        } => {
+            if dry_run {
+                return Change::new(DryRunAction::Replay, "subscription", &name)
+                    .with(&json!({"since": since}))?
+                    .print(&client, output)
+                    .await;
+            }
             let replayed = client.replay_subscription(&name, &since).await;
             let replayed = replayed.map_err(failure)?;
             output.one(&replayed, || match replayed.paused_reason {

@@ -47,8 +47,10 @@ pub struct ComparisonResults {
     pub results: Vec<DryRunResult>,
 }
 
-/// What a dry run tries. `put` creates or changes, and `compare` checks the values that no description shows. `trim` and
-/// `recover` apply to a topic, `reset` to a group or a queue, and `drain` and `replace` to a node.
+/// What a dry run tries. `put` creates or changes, and `compare` checks the values that no description shows. `trim`,
+/// `recover`, `bind`, `elect` and `reassign` apply to a topic, `reset` to a group or a queue, `redrive` to a queue or a
+/// subscription, `replay` to a subscription, `abort` to a transaction, `drain` and `replace` to a node, and
+/// `resume_retention` and `finalize` to the cluster. `forecast` finds the next times of a schedule's timing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -69,6 +71,24 @@ pub enum DryRunAction {
     Drain,
     /// Replaces a node.
     Replace,
+    /// Binds a topic to subjects, or to none.
+    Bind,
+    /// Elects the leader of a topic's `partition`.
+    Elect,
+    /// Moves the replicas of a topic's `partition`.
+    Reassign,
+    /// Sends the dead letters of a queue or a subscription back.
+    Redrive,
+    /// Lets a subscription send its records again.
+    Replay,
+    /// Aborts the open Kafka transaction of a transactional id.
+    Abort,
+    /// Ends the hold on deletion by age.
+    ResumeRetention,
+    /// Raises the cluster's level.
+    Finalize,
+    /// Finds the next due times of a schedule's `cron` and `timezone`, or its `every`.
+    Forecast,
 }
 
 /// An action on one object.
@@ -78,13 +98,14 @@ pub enum DryRunAction {
 pub struct DryRunStep {
     /// What to try.
     pub action: DryRunAction,
-    /// One of `schema`, `topic`, `user`, `api_key`, `acl`, `group`, `queue`, `subscription`, `schedule`, `source` and `node`.
+    /// One of `schema`, `topic`, `user`, `api_key`, `acl`, `group`, `queue`, `subscription`, `schedule`, `source`,
+    /// `transaction`, `node` and `cluster`.
     pub kind: String,
-    /// The object's name. An API key or an ACL is deleted by its id, and a new ACL may have any name.
+    /// The object's name. An API key or an ACL is deleted by its id, and a new ACL, a forecast and the cluster may have any name.
     pub name: String,
     /// The body that the object's own route takes. A topic may also have `schema` and `autoscaling`. A schema has
     /// the subject's `config`, the numbers of its `delete_versions`, and the `versions` to register. A trim has `partition`
-    /// and `before`, and the deletion of a group may have a `topic`.
+    /// and `before`, an election and a reassignment also have `partition`, and the deletion of a group may have a `topic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
     pub settings: Option<Box<RawValue>>,
@@ -131,6 +152,9 @@ pub struct DryRunResult {
     /// For `compare`: why the owner of the subscription or source can no longer run it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<String>,
+    /// For `forecast`: the next five due times, in RFC 3339 with the offset of the time zone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub next_times: Vec<String>,
 }
 
 /// Why the cluster would refuse a step.

@@ -144,6 +144,9 @@ pub struct Schedule {
     /// The next due time; absent while it is paused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_time: Option<String>,
+    /// That time and the four after it, each with the offset of `timezone` instead of UTC.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub next_times: Vec<String>,
     /// The due time of its last record, not counting those written on request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_time: Option<String>,

@@ -90,9 +90,17 @@ impl Broker {
     /// Makes a node give everything away, or keep what it has.
     ///
     /// # Errors
-    /// See [`ClusterError`].
+    /// [`ClusterError::Refused`] if no other node can take one of its replicas; see [`ClusterError`].
     pub async fn drain_node(&self, name: &BrokerId, drain: bool) -> Result<(), ClusterError> {
         self.features.admin.drain_node(name, drain).await
+    }
+
+    /// Drains a node even if its partitions then have fewer replicas.
+    ///
+    /// # Errors
+    /// See [`ClusterError`].
+    pub async fn force_drain_node(&self, name: &BrokerId) -> Result<(), ClusterError> {
+        self.features.admin.force_drain(name).await
     }
 
     /// Forgets a node that holds nothing and is not running.

@@ -4,6 +4,7 @@ use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use serde::Deserialize;
+use serde_json::json;
 use utoipa::IntoParams;
 
 use crate::AdmittedApp;
@@ -342,21 +343,37 @@ fn damaged(features: &Features, range: broker::DamagedRange) -> DamagedRange {
     }
 }
 
+/// The options of a drain.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct DrainParams {
+    /// Give up the replicas that no other node can take.
+    #[serde(default)]
+    force: bool,
+    /// The `preview` of a dry run. The request gets 409 if it would now give up more.
+    if_preview: Option<String>,
+}
+
 /// Drains a node: its leaderships move at once, and its replicas as their replacements catch up.
 #[utoipa::path(post, path = "/v1/nodes/{node}/drain", tag = "Cluster",
-    params(("node" = String, Path, description = "Id of the node"), PreviewParams),
+    params(("node" = String, Path, description = "Id of the node"), DrainParams),
     responses(
         (status = 204, description = "The node is draining"),
+        (status = 409, description = "No other node can take some of its replicas, and `force` is not set", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn drain_node(
     app: AdmittedApp,
     caller: Caller,
-    Params(params): Params<PreviewParams>,
+    Params(params): Params<DrainParams>,
     PathNode(node): PathNode,
 ) -> Result<StatusCode, ApiError> {
     let step = Step::new(DryRunAction::Drain, "node", node.as_str());
     step.check_preview(&app, &caller, params.if_preview).await?;
-    app.admin.drain_node(&node, true).await?;
+    match params.force {
+        true => app.admin.force_drain(&node).await?,
+        false => app.admin.drain_node(&node, true).await?,
+    }
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -417,6 +434,7 @@ pub(crate) async fn remove_node(
     params(
         ("topic" = String, Path, description = "Name of the topic"),
         ("partition" = u32, Path, description = "Index of the partition"),
+        PreviewParams,
     ),
     request_body = Reassign,
     responses(
@@ -426,9 +444,14 @@ pub(crate) async fn reassign(
     app: AdmittedApp,
     Topic(topic): Topic,
     PathPartition(partition): PathPartition,
+    caller: Caller,
+    Params(params): Params<PreviewParams>,
     OptionalJson(wanted): OptionalJson<Option<Reassign>>,
 ) -> Result<StatusCode, ApiError> {
     let wanted = wanted.ok_or_else(|| ApiError::invalid("the body must name the nodes"))?;
+    let body = json!({"partition": partition.0, "nodes": wanted.nodes}).to_string();
+    let step = Step::new(DryRunAction::Reassign, "topic", topic.as_str()).with(body.as_bytes());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let nodes: Result<Vec<BrokerId>, InvalidName> =
         wanted.nodes.into_iter().map(BrokerId::try_from).collect();
     app.admin.reassign(&topic, partition, &nodes?).await?;
@@ -458,6 +481,7 @@ pub(crate) async fn cancel_reassign(
     params(
         ("topic" = String, Path, description = "Name of the topic"),
         ("partition" = u32, Path, description = "Index of the partition"),
+        PreviewParams,
     ),
     request_body = Elect,
     responses(
@@ -467,10 +491,16 @@ pub(crate) async fn elect(
     app: AdmittedApp,
     Topic(topic): Topic,
     PathPartition(partition): PathPartition,
+    caller: Caller,
+    Params(params): Params<PreviewParams>,
     OptionalJson(wanted): OptionalJson<Option<Elect>>,
 ) -> Result<StatusCode, ApiError> {
     let wanted = wanted.ok_or_else(|| ApiError::invalid("the body must name the node"))?;
     let node = BrokerId::try_from(wanted.node)?;
+    let body =
+        json!({"partition": partition.0, "node": node, "unclean": wanted.unclean}).to_string();
+    let step = Step::new(DryRunAction::Elect, "topic", topic.as_str()).with(body.as_bytes());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     app.admin
         .elect(&topic, partition, &node, wanted.unclean)
         .await?;

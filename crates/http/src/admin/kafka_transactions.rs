@@ -4,9 +4,10 @@ use axum::http::StatusCode;
 
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
+use crate::dry_run::{PreviewParams, Step};
 use crate::error::ApiError;
-use crate::extract::Json;
-use pilgrimage_api::v1::{AbortKafkaTransaction, KafkaTransactionList, Problem};
+use crate::extract::{Json, Params};
+use pilgrimage_api::v1::{AbortKafkaTransaction, DryRunAction, KafkaTransactionList, Problem};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::kafka_group_name;
 
@@ -38,7 +39,7 @@ pub(crate) async fn list_kafka_transactions(
 /// Aborts an open Kafka transaction, and fences its producer.
 ///
 /// Its records are discarded. Needs `write` on the transactional id.
-#[utoipa::path(post, path = "/v1/kafka/transactions/abort", tag = "Cluster", request_body = AbortKafkaTransaction, responses(
+#[utoipa::path(post, path = "/v1/kafka/transactions/abort", tag = "Cluster", params(PreviewParams), request_body = AbortKafkaTransaction, responses(
     (status = 204, description = "The transaction is aborted, and readers continue in a moment"),
     (status = 404, description = "The id has no open transaction", body = Problem, content_type = "application/problem+json"),
     (status = 409, description = "The transaction is committed", body = Problem, content_type = "application/problem+json"),
@@ -46,6 +47,7 @@ pub(crate) async fn list_kafka_transactions(
 pub(crate) async fn abort_kafka_transaction(
     app: AdmittedApp,
     caller: Caller,
+    Params(params): Params<PreviewParams>,
     Json(abort): Json<AbortKafkaTransaction>,
 ) -> Result<StatusCode, ApiError> {
     if let Some(user) = caller.user() {
@@ -53,6 +55,8 @@ pub(crate) async fn abort_kafka_transaction(
             .await?;
         user.set_audit_detail(|| format!("transactional id {}", abort.id));
     }
+    let step = Step::new(DryRunAction::Abort, "transaction", &abort.id);
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let aborted = app.kafka_transactions.abort(&abort.id).await;
     aborted.map_err(|error| ApiError::new(error.code(), error.to_string()))?;
     Ok(StatusCode::NO_CONTENT)

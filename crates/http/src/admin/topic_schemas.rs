@@ -6,10 +6,11 @@ use utoipa::IntoParams;
 
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
+use crate::dry_run::{PreviewParams, Step};
 use crate::error::ApiError;
 use crate::extract::{Json, Params, Topic};
 use crate::warnings::{KEY_SUBJECT, SEVERAL_KEY_FORMS, Warning};
-use pilgrimage_api::v1::{Problem, TopicSchema};
+use pilgrimage_api::v1::{DryRunAction, Problem, TopicSchema};
 use pilgrimage_broker::TopicSchemaError;
 use pilgrimage_core::auth::Operation;
 use pilgrimage_core::types::CleanupPolicy;
@@ -40,6 +41,8 @@ pub(crate) async fn get_topic_schema(
 pub(crate) struct BindParams {
     /// Whether all keys are converted to one form, as `latest_per_key` needs; absent = unchanged.
     one_key_form: Option<bool>,
+    /// The `preview` of a dry run. The request gets 409 if it would now give up more.
+    if_preview: Option<String>,
 }
 
 /// Binds a topic's values, keys or both to subjects of the schema registry.
@@ -66,6 +69,9 @@ pub(crate) async fn put_topic_schema(
                 .await?;
         }
     }
+    let body = serde_json::json!(schema).to_string();
+    let step = Step::new(DryRunAction::Bind, "topic", topic.as_str()).with(body.as_bytes());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let enforcement = &app.enforcement;
     match params.one_key_form {
         Some(one_form) => {
@@ -84,7 +90,7 @@ pub(crate) async fn put_topic_schema(
 
 /// Stops checking the records of a topic.
 #[utoipa::path(delete, path = "/v1/topics/{topic}/schema", tag = "Topics",
-    params(("topic" = String, Path, description = "Name of the topic")),
+    params(("topic" = String, Path, description = "Name of the topic"), PreviewParams),
     responses(
         (status = 204, description = "The topic has no schema"),
         (status = 504, description = "A node has not confirmed the change; retry", body = Problem, content_type = "application/problem+json"),
@@ -92,7 +98,11 @@ pub(crate) async fn put_topic_schema(
 pub(crate) async fn delete_topic_schema(
     app: AdmittedApp,
     Topic(topic): Topic,
+    caller: Caller,
+    Params(params): Params<PreviewParams>,
 ) -> Result<StatusCode, ApiError> {
+    let step = Step::new(DryRunAction::Bind, "topic", topic.as_str());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     app.enforcement.delete_topic_schema(&topic).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -4,7 +4,7 @@ use axum::Extension;
 use axum::extract::Path;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::gate::AuditDetail;
 use super::session::no_authentication;
@@ -95,7 +95,7 @@ pub(crate) async fn get_user(
 
 /// Creates a user, or changes the fields that the body names.
 #[utoipa::path(put, path = "/v1/users/{name}", tag = "Users and ACLs",
-    params(("name" = String, Path, description = "Name of the user")),
+    params(("name" = String, Path, description = "Name of the user"), PreviewParams),
     request_body = UserPatch,
     responses(
         (status = 200, description = "The user is changed", body = User),
@@ -106,9 +106,14 @@ pub(crate) async fn get_user(
 pub(crate) async fn put_user(
     app: AdmittedApp,
     Path(name): Path<String>,
+    caller: Caller,
+    Params(params): Params<PreviewParams>,
     Settings(patch): Settings<UserPatch>,
 ) -> Result<impl IntoResponse, ApiError> {
     let patch = patch.unwrap_or_default();
+    let roles = json!({"roles": patch.roles}).to_string();
+    let step = Step::new(DryRunAction::Put, "user", &name).with(roles.as_bytes());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let (is_new, user) = secured(&app)?.put_user(&name, &patch).await?;
     let password = if patch.password.is_some() {
         "set"
@@ -226,7 +231,7 @@ pub(crate) async fn list_acls(app: AdmittedApp) -> axum::Json<AclList> {
 }
 
 /// Adds an ACL. A matching `deny` wins over every role and every `allow`.
-#[utoipa::path(post, path = "/v1/acls", tag = "Users and ACLs", request_body = AclRule, responses(
+#[utoipa::path(post, path = "/v1/acls", tag = "Users and ACLs", params(PreviewParams), request_body = AclRule, responses(
     (status = 200, description = "An equal rule exists", body = Acl),
     (status = 201, description = "The rule is added", body = Acl),
     (status = 409, description = "Authentication is off", body = Problem, content_type = "application/problem+json"),
@@ -234,9 +239,14 @@ pub(crate) async fn list_acls(app: AdmittedApp) -> axum::Json<AclList> {
 ))]
 pub(crate) async fn create_acl(
     app: AdmittedApp,
+    caller: Caller,
+    Params(params): Params<PreviewParams>,
     Settings(rule): Settings<AclRule>,
 ) -> Result<impl IntoResponse, ApiError> {
     let rule = rule.ok_or_else(|| ApiError::invalid("the body must be an ACL rule"))?;
+    let body = json!(rule).to_string();
+    let step = Step::new(DryRunAction::Put, "acl", "new").with(body.as_bytes());
+    step.check_preview(&app, &caller, params.if_preview).await?;
     let (is_new, acl) = secured(&app)?.create_acl(rule).await?;
     let detail = AuditDetail(acl.rule.to_string());
     Ok((status(is_new), Extension(detail), axum::Json(acl)))

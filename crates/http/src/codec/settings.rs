@@ -97,6 +97,7 @@ impl Patch for QueuePatch {
     const READ_ONLY: &[&str] = &[
         "queue",
         "counts",
+        "pending_dead_letters",
         "partitions",
         "warning",
         "paused",
@@ -125,6 +126,7 @@ impl Patch for SubscriptionPatch {
         "previous_secret_expires_at",
         "backlog",
         "counts",
+        "pending_dead_letters",
         "node",
         "delivered",
         "failed",
@@ -240,13 +242,14 @@ pub(crate) fn has_secret(description: &[u8]) -> bool {
 
 /// The settings of a schedule, and the JSON of its record, which may have any form that a write takes.
 pub(crate) fn schedule(body: &[u8]) -> Result<(ScheduleSettings, String), ApiError> {
-    const READ_ONLY: [&str; 13] = [
+    const READ_ONLY: [&str; 14] = [
         "name",
         "state",
         "error",
         "owner",
         "created_at",
         "next_time",
+        "next_times",
         "last_time",
         "written",
         "skipped",

@@ -8,7 +8,7 @@ use crate::extract::cut;
 use pilgrimage_api::v1::{
     AclRule, Loss, ObjectKind, ObjectName, PlannedAction, PlannedChange, UserPatch,
 };
-use pilgrimage_core::auth::{ADMIN, AuthError, Operation, Resource, names};
+use pilgrimage_core::auth::{ADMIN, AuthError, names};
 use pilgrimage_core::types::Code;
 
 fn stop(object: ObjectName) -> Option<Loss> {
@@ -21,16 +21,17 @@ fn stop(object: ObjectName) -> Option<Loss> {
     Some(Loss::new(format!("stops {kind} {}", object.name)).of_object(object))
 }
 
+fn planned(action: PlannedAction, kind: ObjectKind, name: &str) -> PlannedChange {
+    PlannedChange::new(action, ObjectName::new(kind, name))
+}
+
 impl Trial<'_> {
-    /// Notes what stops without this user or ACL.
-    async fn lose_rights(&mut self, kind: ObjectKind, name: &str) -> Tried {
+    /// Notes what this change of a user or an ACL stops.
+    async fn lose_rights(&mut self, change: PlannedChange) -> Tried {
         if !self.is_last {
             return Ok(());
         }
-        let changes = [PlannedChange::new(
-            PlannedAction::Delete,
-            ObjectName::new(kind, name),
-        )];
+        let changes = [change];
         let found = self.app.impact(self.caller.user(), &changes).await;
         let impact = found.map_err(|it| ApiError::new(Code::NotReady, it.to_string()))?;
         for change in impact.changes {
@@ -62,9 +63,7 @@ impl Trial<'_> {
     }
 
     async fn require_admin(&self) -> Tried {
-        self.caller
-            .require(Operation::Admin, Resource::Cluster)
-            .await?;
+        self.require_cluster().await?;
         secured(self.app).map(|_| ())
     }
 
@@ -90,13 +89,16 @@ impl Trial<'_> {
         self.unless_replaced(roles).map_err(in_field("roles"))?;
         let mut roles = patch.roles.iter().flatten();
         self.has_new_admin |= roles.any(|it| it.trim().eq_ignore_ascii_case(ADMIN));
-        Ok(())
+        let mut change = planned(PlannedAction::Put, ObjectKind::User, name);
+        change.roles = patch.roles;
+        self.lose_rights(change).await
     }
 
     pub(super) async fn delete_user(&mut self, name: &str) -> Tried {
         self.require_admin().await?;
         self.unless_replaced(self.app.access.check_delete_user(name).await)?;
-        self.lose_rights(ObjectKind::User, name).await
+        self.lose_rights(planned(PlannedAction::Delete, ObjectKind::User, name))
+            .await
     }
 
     pub(super) async fn compare_user(&mut self, name: &str, body: &[u8]) -> Tried {
@@ -110,15 +112,19 @@ impl Trial<'_> {
         Ok(())
     }
 
-    pub(super) async fn put_acl(&self, body: &[u8]) -> Tried {
+    pub(super) async fn put_acl(&mut self, body: &[u8]) -> Tried {
         self.require_admin().await?;
         let rule: AclRule = settings::patch(body)?;
-        Ok(self.app.access.check_create_acl(rule).await?)
+        self.app.access.check_create_acl(rule.clone()).await?;
+        let mut change = planned(PlannedAction::Put, ObjectKind::Acl, "new");
+        change.rule = Some(rule.normalized()?);
+        self.lose_rights(change).await
     }
 
     pub(super) async fn delete_acl(&mut self, id: &str) -> Tried {
         self.require_admin().await?;
         self.app.access.check_delete_acl(id).await?;
-        self.lose_rights(ObjectKind::Acl, id).await
+        self.lose_rights(planned(PlannedAction::Delete, ObjectKind::Acl, id))
+            .await
     }
 }

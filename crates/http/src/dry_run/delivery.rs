@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Trial, Tried};
@@ -11,11 +12,22 @@ use crate::consume::queues::authorized_change;
 use crate::consume::reminders::ReminderTopics;
 use crate::error::{ApiError, in_field};
 use crate::extract::{group_name, parse};
-use pilgrimage_api::v1::{ObjectKind, SubscriptionPatch, loss_rules};
+use crate::resending::since;
+use pilgrimage_api::v1::{
+    Loss, NewRecord, ObjectKind, ReplayRequest, ScheduleSettings, SubscriptionPatch, loss_rules,
+};
 use pilgrimage_broker::subscriptions::PutSubscription;
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{Code, GroupName, TopicName};
 use pilgrimage_engine::queue::Settings;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Timing {
+    cron: Option<String>,
+    timezone: Option<String>,
+    every: Option<String>,
+}
 
 /// The settings of a queue whose changes can lose messages, apart from the topics.
 fn lossy_settings(of: &Settings, latest_per_key: bool) -> Value {
@@ -116,11 +128,19 @@ impl Trial<'_> {
         let (subscriptions, user) = (&self.app.subscriptions, self.caller.user());
         subscriptions.check_delete(user, &name).await?;
         let queue = subscriptions.subscription_queue(user, &name).await?;
-        match self.app.losses_of_queue(&queue).await {
-            Ok(losses) => self.result.losses = losses,
-            // The deletion needs neither the queue nor its coordinator.
-            Err(_) => self.lose(ObjectKind::Subscription),
-        }
+        // The deletion needs neither the queue nor its coordinator.
+        let uncounted = loss_rules::of_deletion(ObjectKind::Subscription).map(Loss::new);
+        let counted = self.app.losses_of_queue(&queue).await;
+        self.result.losses = counted.unwrap_or_else(|_| Vec::from_iter(uncounted));
+        Ok(())
+    }
+
+    pub(super) async fn replay(&mut self, name: &str, body: &[u8]) -> Tried {
+        let name: GroupName = name.parse()?;
+        let request: ReplayRequest = parse(body)?;
+        let since = since(Some(&request.since), self.app).map_err(in_field("since"))?;
+        let (subscriptions, user) = (&self.app.subscriptions, self.caller.user());
+        self.result.losses = subscriptions.losses_of_replay(user, &name, since).await?;
         Ok(())
     }
 
@@ -155,6 +175,19 @@ impl Trial<'_> {
             .try_write(&self.draft, &topic, vec![record], encode);
         let written = written.await.map_err(in_field("record"));
         written.map_err(|error| error.in_topic(topic.as_str()))
+    }
+
+    pub(super) async fn forecast(&mut self, body: &[u8]) -> Tried {
+        let Timing {
+            cron,
+            timezone,
+            every,
+        } = parse(body)?;
+        let mut wanted = ScheduleSettings::new("", NewRecord::default());
+        (wanted.cron, wanted.timezone, wanted.every) = (cron, timezone, every);
+        let schedules = self.app.schedules.as_user(self.caller.user());
+        self.result.next_times = schedules.forecast(&wanted)?;
+        Ok(())
     }
 
     pub(super) async fn delete_schedule(&self, name: &str) -> Tried {

@@ -2,9 +2,9 @@
 //! header of the real routes.
 
 mod access;
+mod cluster;
 mod condition;
 mod delivery;
-mod nodes;
 mod positions;
 mod schemas;
 mod sources;
@@ -21,7 +21,7 @@ use crate::extract::{Json, cut};
 use crate::impact::sees;
 use pilgrimage_api::v1::{
     ComparisonResults, Comparisons, DryRun, DryRunAction, DryRunRefusal, DryRunResult, DryRunStep,
-    Loss, ObjectKind, loss_rules,
+    Loss,
 };
 use pilgrimage_core::types::Code;
 use pilgrimage_metadata::View;
@@ -104,14 +104,11 @@ impl<'a> Trial<'a> {
         Ok(tried)
     }
 
-    /// Notes what any object of this kind takes with it.
-    fn lose(&mut self, kind: ObjectKind) {
-        let loss = loss_rules::of_deletion(kind).filter(|_| self.is_last);
-        self.result.losses.extend(loss.map(Loss::new));
-    }
-
     fn run<'b>(&'b mut self, step: Step<'b>) -> Result<BoxFuture<'b, Tried>, ApiError> {
-        use DryRunAction::{Compare, Delete, Drain, Put, Recover, Replace, Reset, Trim};
+        use DryRunAction::{
+            Abort, Bind, Compare, Delete, Drain, Elect, Finalize, Forecast, Put, Reassign, Recover,
+            Replace, Replay, Reset, ResumeRetention, Trim,
+        };
         let Step { name, body, .. } = step;
         Ok(match (step.kind, step.action) {
             ("schema", Put) => self.put_subject(name, body).boxed(),
@@ -121,7 +118,14 @@ impl<'a> Trial<'a> {
             ("topic", Compare) => self.compare_topic(name, body).boxed(),
             ("topic", Trim) => self.trim(name, body).boxed(),
             ("topic", Recover) => self.recover(name).boxed(),
-            ("node", Drain | Replace) => self.empty_node(name).boxed(),
+            ("topic", Bind) => self.rebind(name, body).boxed(),
+            ("topic", Elect) => self.elect(name, body).boxed(),
+            ("topic", Reassign) => self.reassign(name, body).boxed(),
+            ("node", Drain) => self.drain(name).boxed(),
+            ("node", Replace) => self.replace(name).boxed(),
+            ("cluster", ResumeRetention) => self.resume_retention().boxed(),
+            ("cluster", Finalize) => self.finalize().boxed(),
+            ("transaction", Abort) => self.abort(name).boxed(),
             ("group", Delete) => self.delete_group(name, body).boxed(),
             (kind @ ("group" | "queue"), Reset) => self.reset(kind, name, body).boxed(),
             ("api_key", Delete) => self.delete_api_key(name).boxed(),
@@ -135,6 +139,8 @@ impl<'a> Trial<'a> {
             ("subscription", Put) => self.put_subscription(name, body).boxed(),
             ("subscription", Delete) => self.delete_subscription(name).boxed(),
             ("subscription", Compare) => self.compare_subscription(name, body).boxed(),
+            ("subscription", Replay) => self.replay(name, body).boxed(),
+            ("schedule", Forecast) => self.forecast(body).boxed(),
             ("schedule", Put) => self.put_schedule(name, body).boxed(),
             ("schedule", Delete) => self.delete_schedule(name).boxed(),
             ("source", Put) => self.put_source(name, body).boxed(),
@@ -210,7 +216,10 @@ pub(crate) async fn try_change(
             refusal.needs_force = true;
         }
     }
-    if request.step.action != DryRunAction::Compare {
+    if !matches!(
+        request.step.action,
+        DryRunAction::Compare | DryRunAction::Forecast
+    ) {
         result.preview = Some(Loss::preview_of(&result.losses));
     }
     Ok(axum::Json(result))

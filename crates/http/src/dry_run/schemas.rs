@@ -102,9 +102,18 @@ impl Trial<'_> {
     pub(super) async fn delete_subject(&mut self, name: &str) -> Tried {
         let subject = SubjectName::parse(name).map_err(refusal)?;
         self.require_on_subject(Operation::Delete, name).await?;
-        let tried = self.app.schemas.try_delete(&mut self.draft, subject, None);
+        let schemas = &self.app.schemas;
+        let tried = schemas.try_delete(&mut self.draft, subject.clone(), None);
         tried.await.map_err(refusal)?;
-        self.lose(ObjectKind::Schema);
+        if self.is_last {
+            let count =
+                schemas.read_registry(|it| it.versions(&subject, false).map(Iterator::count));
+            let count = count.await.ok().map(|it| it as u64);
+            let loss = loss_rules::of_deletion(ObjectKind::Schema).map(Loss::new);
+            self.result
+                .losses
+                .extend(loss.map(|it| it.counting(count, "versions")));
+        }
         Ok(())
     }
 }

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::{Trial, Tried};
 use crate::codec::settings::patch;
 use crate::error::{ApiError, in_field};
-use pilgrimage_api::v1::{ObjectKind, SourceSettings, loss_rules};
+use pilgrimage_api::v1::{Loss, ObjectKind, SourceSettings, loss_rules};
 use pilgrimage_core::types::{Code, GroupName};
 
 impl Trial<'_> {
@@ -33,7 +33,8 @@ impl Trial<'_> {
         let name: GroupName = name.parse()?;
         let sources = self.app.sources.as_user(self.caller.user());
         sources.check_delete(&name).await?;
-        self.lose(ObjectKind::Source);
+        let loss = loss_rules::of_deletion(ObjectKind::Source).map(Loss::new);
+        self.result.losses.extend(loss);
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! Dry runs for topics.
+//! Dry runs for topics and their records.
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -7,7 +7,9 @@ use super::{Trial, Tried};
 use crate::codec::settings;
 use crate::error::{ApiError, in_field};
 use crate::extract::parse;
-use pilgrimage_api::v1::{ObjectKind, RefusalCause, TopicAutoscaling, TopicSchema, loss_rules};
+use pilgrimage_api::v1::{
+    Loss, ObjectKind, RefusalCause, TopicAutoscaling, TopicSchema, loss_rules,
+};
 use pilgrimage_broker::{SqsEntry, TopicError};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::types::{
@@ -41,7 +43,11 @@ fn refusal(error: TopicError, patch: &TopicPatch) -> ApiError {
 
 impl Trial<'_> {
     /// The topic's name, if the caller has this right to it.
-    async fn topic(&self, operation: Operation, name: &str) -> Result<TopicName, ApiError> {
+    pub(super) async fn topic(
+        &self,
+        operation: Operation,
+        name: &str,
+    ) -> Result<TopicName, ApiError> {
         let topic = TopicName::try_from(name)?;
         self.caller
             .require(operation, Resource::Topic(topic.clone()))
@@ -76,7 +82,8 @@ impl Trial<'_> {
             self.unforced = unforced.err().map(|error| refusal(error, &patch));
         }
         if let Some(schema) = schema {
-            self.bind(&topic, schema)
+            let schema = parse(schema.to_string().as_bytes()).map_err(in_field("schema"))?;
+            self.bind(&topic, &schema)
                 .await
                 .map_err(in_field("schema"))?;
         }
@@ -88,15 +95,35 @@ impl Trial<'_> {
         Ok(())
     }
 
-    async fn bind(&mut self, topic: &TopicName, schema: Value) -> Tried {
-        let schema: TopicSchema = parse(schema.to_string().as_bytes())?;
+    /// A binding without subjects stands for its deletion.
+    pub(super) async fn rebind(&mut self, name: &str, body: &[u8]) -> Tried {
+        let topic = self.topic(Operation::Alter, name).await?;
+        let new: TopicSchema = parse(body)?;
+        let old = self.app.enforcement.topic_schema(&topic).await?;
+        if new != TopicSchema::default() {
+            self.bind(&topic, &new).await?;
+        }
+        for (part, old, new) in [("values", old.value, new.value), ("keys", old.key, new.key)] {
+            let detail = match (old.map(|it| it.subject), new.map(|it| it.subject)) {
+                (Some(old), None) => format!("stops validating {part} against subject {old}"),
+                (old, Some(new)) if old.as_ref() != Some(&new) => {
+                    format!("refuses new records whose {part} do not match subject {new}")
+                }
+                _ => continue,
+            };
+            self.result.losses.push(Loss::new(detail));
+        }
+        Ok(())
+    }
+
+    async fn bind(&mut self, topic: &TopicName, schema: &TopicSchema) -> Tried {
         for bound in schema.key.iter().chain(&schema.value) {
             self.require_on_subject(Operation::Read, &bound.subject)
                 .await?;
         }
         let id = self.id_of(topic)?;
         let mut subjects = schema.key.iter().chain(&schema.value);
-        let is_valid = schema != TopicSchema::default()
+        let is_valid = *schema != TopicSchema::default()
             && subjects.all(|it| SubjectName::parse(&it.subject).is_ok());
         let cause = match is_valid {
             true => RefusalCause::Cluster,
@@ -105,7 +132,7 @@ impl Trial<'_> {
         let bound = self
             .app
             .enforcement
-            .try_bind(&mut self.draft, id, Some(&schema));
+            .try_bind(&mut self.draft, id, Some(schema));
         bound.map_err(|error| ApiError::from(error).caused_by(cause))
     }
 
@@ -136,6 +163,17 @@ impl Trial<'_> {
     pub(super) async fn recover(&mut self, name: &str) -> Tried {
         let topic = self.topic(Operation::Admin, name).await?;
         self.result.losses = self.app.losses_of_recovery(self.id_of(&topic)?);
+        Ok(())
+    }
+
+    pub(super) async fn abort(&mut self, id: &str) -> Tried {
+        if let Some(user) = self.caller.user() {
+            user.authorize_transactional_id(Operation::Write, id)
+                .await?;
+        }
+        let loss = self.app.kafka_transactions.loss_of_abort(id).await;
+        let loss = loss.map_err(|error| ApiError::new(error.code(), error.to_string()))?;
+        self.result.losses.push(loss);
         Ok(())
     }
 

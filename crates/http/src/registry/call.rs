@@ -13,6 +13,7 @@ use super::protocol::{Context, response_type};
 use crate::auth::caller::Caller;
 use crate::auth::gate::AuditDetail;
 use crate::codec::misplaced::is_spelling_of;
+use crate::dry_run::Step;
 use crate::error::ApiError;
 use crate::extract::{cut, path_param};
 use crate::{AdmittedApp, App};
@@ -97,6 +98,12 @@ impl Call {
     pub(super) fn flag(&self, name: &str) -> bool {
         self.param(name)
             .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// Refuses a step that would give up more than `if_preview` has announced.
+    pub(super) async fn check_preview(&self, step: Step<'_>) -> Result<(), Refusal> {
+        let preview = self.param("if_preview").map(str::to_owned);
+        Ok(step.check_preview(&self.app, &self.caller, preview).await?)
     }
 
     /// The subject of the path, if the caller may do `operation` on it.

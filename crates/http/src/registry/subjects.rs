@@ -8,9 +8,10 @@ use super::params::{
     Deleted, Format, Normalize, Page, Permanent, Prefix, Subject, Verbose, VersionNumber,
 };
 use super::request::{Json, SchemaRequest};
+use crate::dry_run::{PreviewParams, Step};
 use crate::warnings::{KEY_VERSION, Warning};
 use pilgrimage_api::v1::{
-    CompatibilityReport, RegistryError, SchemaType, SchemaVersion, VersionId,
+    CompatibilityReport, DryRunAction, RegistryError, SchemaType, SchemaVersion, VersionId,
 };
 use pilgrimage_core::auth::Operation::{Delete, Describe, Read, Write};
 use pilgrimage_schema::SubjectName;
@@ -72,11 +73,13 @@ pub(super) async fn find_schema(call: Call, Json(body, _share): Json<SchemaReque
 
 /// Delete a subject.
 ///
-/// Returns the numbers of its versions. After a soft delete their ids still resolve.
-#[utoipa::path(delete, path = "/subjects/{subject}", tag = TAG, params(Subject, Permanent),
+/// Returns the numbers of its versions. After a soft delete their ids still resolve. Only a soft delete has a preview.
+#[utoipa::path(delete, path = "/subjects/{subject}", tag = TAG, params(Subject, Permanent, PreviewParams),
     responses((status = 200, body = Vec<u32>)))]
 pub(super) async fn delete_subject(call: Call) -> Reply {
     let (subject, permanent) = (call.subject(Delete).await?, call.flag("permanent"));
+    let step = Step::new(DryRunAction::Delete, "schema", subject.as_str());
+    call.check_preview(step).await?;
     Ok(call.json(
         call.schemas()
             .delete_subject(subject.as_str(), permanent)

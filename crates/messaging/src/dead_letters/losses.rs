@@ -1,4 +1,4 @@
-//! Counts the pending letters that a queue gives up with its dead-letter topic, and refuses to drop them unasked.
+//! Counts the pending letters that a change redrives or gives up, and refuses to drop them unasked.
 
 use super::DeadLetters;
 use crate::GroupError;
@@ -30,6 +30,19 @@ impl DeadLetters {
             "gives up the pending dead letters in topic {topic}"
         ));
         Ok((count != Some(0)).then(|| loss.counting(count, "letters")))
+    }
+
+    /// What a redrive of up to `max` letters repeats.
+    #[boxed]
+    pub async fn loss_of_redrive(&self, queue: &GroupName, max: usize) -> Result<Loss, GroupError> {
+        let mut pending = 0;
+        if let Some(topic) = self.await_dead(queue).await? {
+            let (_, standings) = self.queues.coordinated_state(queue).await?;
+            let dead = standings.iter().map(|at| at.counts.dead).sum();
+            pending = self.count_pending(queue, &topic, dead).await?;
+        }
+        let count = Some(pending.min(max as u64));
+        Ok(Loss::new("delivers dead messages again").counting(count, "messages"))
     }
 
     /// Refuses settings that leave a queue's unfinished messages or pending letters behind.

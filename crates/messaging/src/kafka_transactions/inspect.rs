@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use super::requests::{Abort, ListActive};
 use super::{KafkaTransactionError, KafkaTransactions};
 use crate::coordinators::GroupError;
-use pilgrimage_api::v1::{KafkaTransaction, KafkaTransactionList, KafkaTransactionState};
+use pilgrimage_api::v1::{KafkaTransaction, KafkaTransactionList, KafkaTransactionState, Loss};
 use pilgrimage_core::record::Decision;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::transaction::{Phase, TransactionalId, hash_id};
@@ -137,6 +137,33 @@ impl KafkaTransactions {
             }
             _ => Err(AbortTransactionError::NotOpen(name.into())),
         }
+    }
+
+    /// What an abort discards. It names the transaction's start, so that its preview does not cover the id's next one.
+    #[boxed]
+    pub async fn loss_of_abort(&self, name: &str) -> Result<Loss, AbortTransactionError> {
+        let mut active = Vec::new();
+        if self.is_in_use() {
+            let (topic, partition) = self.locate(hash_id(name)).await?;
+            let listed = self
+                .coordinators
+                .request_at(&topic, partition, ListActive(LISTED));
+            active = listed.await?;
+        }
+        let found = active.iter().find(|it| it.name == name);
+        let which = match found.map(|it| (&it.phase, it.started)) {
+            Some((Phase::Ending(Decision::Commit), _)) => {
+                return Err(AbortTransactionError::Committed(name.into()));
+            }
+            Some((_, Some(start))) => format!("the transaction that began at {}", start.rfc3339()),
+            None if active.len() < LISTED => {
+                return Err(AbortTransactionError::NotOpen(name.into()));
+            }
+            _ => "its open transaction".into(),
+        };
+        Ok(Loss::new(format!(
+            "discards the records of {which}, and fences its producer"
+        )))
     }
 
     fn shown(&self, state: TransactionalId) -> Option<KafkaTransaction> {

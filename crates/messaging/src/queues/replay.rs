@@ -80,6 +80,32 @@ impl Queues {
         topics: &BTreeSet<TopicName>,
         from: From,
     ) -> Result<(), GroupError> {
+        let spans = self.spans_from(queue, topics, from).await?;
+        self.after_letters(queue, Replay(queue.clone(), spans))
+            .await
+    }
+
+    /// How many records [`rewind`](Self::rewind) would go back over.
+    #[boxed]
+    pub async fn count_rewind(
+        &self,
+        queue: &GroupName,
+        topics: &BTreeSet<TopicName>,
+        from: From,
+    ) -> Result<u64, GroupError> {
+        let spans = self.spans_from(queue, topics, from).await?.into_iter();
+        Ok(spans
+            .map(|(at, end)| end.0.saturating_sub(at.offset.0))
+            .sum())
+    }
+
+    /// The position of `from` in each partition, with the end of its log.
+    async fn spans_from(
+        &self,
+        queue: &GroupName,
+        topics: &BTreeSet<TopicName>,
+        from: From,
+    ) -> Result<Vec<(Position, Offset)>, GroupError> {
         let (mut positions, mut ends) = (Vec::new(), Vec::new());
         for name in topics {
             let Some(topic) = self.node.known_topic(name).await? else {
@@ -95,9 +121,7 @@ impl Queues {
             }
             self.check_reminder_reset(queue, name, &positions).await?;
         }
-        let spans = positions.into_iter().zip(ends).collect();
-        self.after_letters(queue, Replay(queue.clone(), spans))
-            .await
+        Ok(positions.into_iter().zip(ends).collect())
     }
 
     /// Tells which of these messages were replayed.

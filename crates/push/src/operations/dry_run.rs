@@ -28,6 +28,18 @@ fn as_sent(headers: &BTreeMap<String, Secret>) -> String {
 }
 
 impl Subscriptions {
+    /// What a redrive of up to `max` dead letters repeats.
+    #[boxed]
+    pub async fn loss_of_redrive(
+        &self,
+        user: Option<&Authenticated>,
+        name: &GroupName,
+        max: usize,
+    ) -> Result<Loss> {
+        let queue = self.redrivable(user, name).await?.queue;
+        Ok(self.dead_letters.loss_of_redrive(&queue, max).await?)
+    }
+
     /// Refuses what `put_subscription` would refuse now, apart from missing topics. Returns the present settings, and
     /// what the change gives up.
     #[boxed]

@@ -173,3 +173,18 @@ fn missed_times_are_written_or_counted_as_the_schedule_says() {
     assert_eq!(plan(Skip, 3, 5_001), expect(3, None));
     assert_eq!(plan(Skip, 3, 0), expect(2, Some(3)));
 }
+
+#[test]
+fn a_forecast_keeps_the_local_time_when_the_clocks_change() {
+    let timing = timing(json!({"cron": "0 9 * * MON-FRI", "timezone": "Europe/Berlin"})).unwrap();
+    assert_eq!(
+        timing.forecast(at("2026-03-25T12:00Z")).unwrap(),
+        [
+            "2026-03-26T09:00:00+01:00",
+            "2026-03-27T09:00:00+01:00",
+            "2026-03-30T09:00:00+02:00",
+            "2026-03-31T09:00:00+02:00",
+            "2026-04-01T09:00:00+02:00",
+        ]
+    );
+}
