@@ -1,7 +1,7 @@
 // The list of ACLs, and the dialogs that add and delete one.
 
 import * as api from "./api.js";
-import { FormError, formDialog } from "./dialog.js";
+import { FormError } from "./dialog.js";
 import { field, h, iconButton, select, toast } from "./dom.js";
 import { previewDialog } from "./preview.js";
 import { ROLES, checkboxes, securityPage, textInput } from "./security.js";
@@ -46,7 +46,7 @@ function addDialog(done) {
   const nameField = field("Name", name, "A name, a prefix that ends in *, or * for all.");
   const operations = checkboxes("Operations", "operation", OPERATIONS);
   resource.addEventListener("change", () => { nameField.hidden = resource.value === "cluster"; });
-  formDialog({
+  previewDialog({
     title: "Add an ACL",
     content: [
       h("div", { class: "fields" },
@@ -57,7 +57,8 @@ function addDialog(done) {
       principals(),
     ],
     action: "Add ACL",
-    async submit() {
+    isLive: false,
+    step() {
       const rule = {
         principal: principal.value.trim(),
         effect: effect.value,
@@ -68,7 +69,10 @@ function addDialog(done) {
       if (rule.principal === "") throw new FormError("Name the user or role that the ACL is for.", principal);
       if (rule.name === "") throw new FormError("Enter a name, a prefix that ends in *, or * for all.", name);
       if (rule.operations.length === 0) throw new FormError("Choose at least one operation.", operations.first);
-      const { created, warning } = await api.createAcl(rule);
+      return { action: "put", kind: "acl", name: "new", isNew: true, settings: rule };
+    },
+    async send(query, { settings }) {
+      const { created, warning } = await api.createAcl(settings, query);
       toast(created ? "ACL added." : "This ACL exists already.");
       if (warning) toast(`Warning: ${warning}.`);
       done();

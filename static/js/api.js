@@ -358,11 +358,6 @@ export async function putAutoscaler(policy) {
 
 const partitionPath = (topic, partition) => `${topicPath(topic)}/partitions/${partition}`;
 
-/** Moves a partition's copies to these nodes, the first of them preferred as leader. */
-export async function reassign(topic, partition, nodes) {
-  await request("PUT", `${partitionPath(topic, partition)}/replicas`, { body: JSON.stringify({ nodes }) });
-}
-
 /** Takes back a move. */
 export async function cancelReassign(topic, partition) {
   await json("DELETE", `${partitionPath(topic, partition)}/replicas`);
@@ -371,11 +366,6 @@ export async function cancelReassign(topic, partition) {
 /** Lets the partitions of a topic go on whose complete copies are lost, without what only those had. */
 export async function recover(topic, query) {
   return (await json("POST", `${topicPath(topic)}/recover`, { query, body: JSON.stringify({ accept_data_loss: true }) })).body;
-}
-
-/** Makes a node lead a partition; `unclean`: although it may lack acknowledged records. */
-export async function elect(topic, partition, node, unclean) {
-  await json("PUT", `${partitionPath(topic, partition)}/leader`, { body: JSON.stringify({ node, unclean }) });
 }
 
 const groupPath = (name) => `/v1/groups/${encodeURIComponent(name)}`;
@@ -526,8 +516,8 @@ export async function acls(signal) {
 }
 
 /** Adds an ACL; `created` is false if an equal one exists, and `warning` says why it may have no effect. */
-export async function createAcl(rule) {
-  const { status, body } = await json("POST", "/v1/acls", { body: JSON.stringify(rule) });
+export async function createAcl(rule, query) {
+  const { status, body } = await json("POST", "/v1/acls", { query, body: JSON.stringify(rule) });
   return { created: status === 201, warning: body.warning };
 }
 

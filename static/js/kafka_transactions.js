@@ -1,9 +1,9 @@
 // The Kafka transactions that hold readers back, with the dialog that aborts one.
 
 import { json } from "./api.js";
-import { formDialog } from "./dialog.js";
 import { button, h, table, toast } from "./dom.js";
 import { span } from "./format.js";
+import { previewDialog } from "./preview.js";
 import { may } from "./session.js";
 
 /** @typedef {{id: string, state: string, age_ms: number, timeout_ms: number, partitions: Record<string, number[]>}} Transaction */
@@ -13,14 +13,14 @@ const SHOWN_FROM_MS = 2000;
 
 /** @param {string} id */
 function abortDialog(id) {
-  formDialog({
+  previewDialog({
     title: "Abort this transaction?",
-    intro: `The records of “${id}” are discarded, and its producer is fenced. If it belongs to a Flink job that is recovering from a checkpoint, they are not written again.`,
-    content: null,
+    intro: `If “${id}” belongs to a Flink job that is recovering from a checkpoint, its records are not written again.`,
     action: "Abort transaction",
     kind: "danger",
-    async submit() {
-      await json("POST", "/v1/kafka/transactions/abort", { body: JSON.stringify({ id }) });
+    step: () => ({ action: "abort", kind: "transaction", name: id }),
+    async send(query) {
+      await json("POST", "/v1/kafka/transactions/abort", { query, body: JSON.stringify({ id }) });
       toast("Transaction aborted.");
     },
   });

@@ -1,8 +1,8 @@
 // The cluster level, the levels that the nodes support, and the button that finalizes an upgrade.
 
 import { json } from "./api.js";
-import { formDialog } from "./dialog.js";
 import { button, h, setText } from "./dom.js";
+import { previewDialog } from "./preview.js";
 import { isAdmin } from "./session.js";
 
 /**
@@ -29,13 +29,13 @@ export function clusterLevels(signal) {
   }
 
   function confirm() {
-    formDialog({
-      title: `Raise the cluster to level ${found?.available}`,
-      intro: "This cannot be undone: afterwards no node can go back to an older version.",
-      content: null,
+    previewDialog({
+      title: "Finalize the upgrade?",
+      intro: "This cannot be undone.",
       action: "Finalize",
       kind: "danger",
-      submit: async () => show((await json("POST", "/v1/cluster/finalize")).body),
+      step: () => ({ action: "finalize", kind: "cluster", name: "" }),
+      send: async (query) => show((await json("POST", "/v1/cluster/finalize", { query })).body),
     });
   }
 

@@ -1,8 +1,8 @@
 // Where a partition's copies are and who leads it: in words, and the dialogs that change it.
 
 import * as api from "./api.js";
-import { FormError, formDialog } from "./dialog.js";
-import { field, h, icon, notice, select, toast } from "./dom.js";
+import { FormError } from "./dialog.js";
+import { field, h, icon, select, toast } from "./dom.js";
 import { byName, count } from "./format.js";
 import { stateOf } from "./nodes.js";
 import { previewDialog } from "./preview.js";
@@ -32,13 +32,18 @@ export function replicaBadges() {
   };
 }
 
+/** Carries out the step that sets a partition's `replicas` or its `leader`. */
+function place(route, { name, settings: { partition, ...body } }, query) {
+  return api.request("PUT", `${api.objectPath("topic", name)}/partitions/${partition}/${route}`, { query, body: JSON.stringify(body) });
+}
+
 /** Chooses the nodes of a partition's copies. */
 export function reassignDialog(topic, partition, nodes, done) {
   const name = `${topic}/${partition.partition}`;
   const staying = partition.copies.filter((copy) => copy.role !== "going").map((copy) => copy.node);
   const boxes = nodes.map((node) => {
     const box = h("input", { type: "checkbox", name: "node", value: node.id, checked: staying.includes(node.id), disabled: node.status !== "active" && !staying.includes(node.id) });
-    box.addEventListener("change", fill);
+    box.addEventListener("input", fill);
     return { node, box };
   });
   const first = h("select", { name: "preferred" });
@@ -48,20 +53,23 @@ export function reassignDialog(topic, partition, nodes, done) {
     first.replaceChildren(...chosen().map((id) => h("option", { value: id, selected: id === before }, id)));
   }
   fill();
-  formDialog({
+  previewDialog({
     title: `Move ${name}`,
-    intro: "New replicas are created first. The old ones are deleted once the new ones are in sync.",
     content: [
       h("fieldset", { class: "choices" }, h("legend", {}, "Replicas on"), boxes.map(({ node, box }) =>
         h("label", { class: "choice" }, box, h("span", { class: "strong" }, node.id), h("span", { class: "hint" }, stateOf(node).text, node.rack === undefined ? "" : `, rack ${node.rack}`)))),
-      field("Preferred leader", first, "The controller also balances leaders across the nodes."),
+      field("Preferred leader", first, "It leads whenever it is in sync."),
     ],
     action: "Move",
-    async submit() {
+    isIntended: true,
+    step() {
       const wanted = chosen();
       if (wanted.length === 0) throw new FormError("Choose at least one node.", boxes[0].box);
       const order = [first.value, ...wanted.filter((id) => id !== first.value)];
-      await api.reassign(topic, partition.partition, order);
+      return { action: "reassign", kind: "topic", name: topic, settings: { partition: partition.partition, nodes: order } };
+    },
+    async send(query, step) {
+      await place("replicas", step, query);
       toast(`Moving the replicas of ${name}.`);
       done();
     },
@@ -71,45 +79,34 @@ export function reassignDialog(topic, partition, nodes, done) {
 /** Chooses who leads a partition; one that nobody leads can be given up to an incomplete copy. */
 export function leaderDialog(topic, partition, nodes, done) {
   const name = `${topic}/${partition.partition}`;
-  if (partition.leader === null) {
-    uncleanDialog(topic, partition, nodes, done);
-    return;
-  }
-  const able = partition.copies.filter((copy) => copy.role === "in_sync").map((copy) => copy.node);
-  const choice = select(able.map((id) => [id, id]), able[0], { name: "leader" });
-  formDialog({
-    title: `Leader of ${name}`,
-    intro: `Node ${partition.leader} is the leader. Another in-sync replica can take over without data loss. Producers pause briefly. The choice may not last, because the controller keeps the leaders balanced.`,
-    content: able.length === 0 ? notice("plain", "No other replica is in sync.") : field("New leader", choice),
-    action: "Elect leader",
-    async submit() {
-      if (able.length === 0) throw new FormError("There is no in-sync replica to choose.", choice);
-      await api.elect(topic, partition.partition, choice.value, false);
-      toast(`Node ${choice.value} leads ${name}.`);
-      done();
-    },
-  });
-}
-
-function uncleanDialog(topic, partition, nodes, done) {
-  const name = `${topic}/${partition.partition}`;
+  const unclean = partition.leader === null;
   const live = nodes.filter((node) => node.status === "active" || node.status === "draining").map((node) => node.id);
-  const able = partition.copies.map((copy) => copy.node).filter((id) => live.includes(id));
-  if (able.length === 0) {
+  const able = partition.copies.filter((copy) => (unclean ? live.includes(copy.node) : copy.role === "in_sync")).map((copy) => copy.node);
+  if (unclean && able.length === 0) {
     recoverDialog(topic, done);
     return;
   }
   const choice = select(able.map((id) => [id, id]), able[0], { name: "leader" });
-  const typed = h("input", { type: "text", name: "confirm", autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
-  formDialog({
+  const wording = unclean ? {
     title: `Unclean election for ${name}?`,
-    intro: "No replica that is known to have every record is online. If an out-of-sync replica becomes the leader, the records that it lacks are lost permanently. Start the offline nodes instead if you can.",
-    content: [field("New leader", choice), field(`Type “${topic}” to confirm`, typed)],
+    intro: "No replica that is known to have every record is online. Start the offline nodes instead if you can.",
     action: "Accept data loss",
     kind: "danger",
-    async submit() {
-      if (typed.value.trim() !== topic) throw new FormError(`Type “${topic}” to accept the data loss.`, typed);
-      await api.elect(topic, partition.partition, choice.value, true);
+    typedName: topic,
+  } : {
+    title: `Leader of ${name}`,
+    intro: `Node ${partition.leader} is the leader. Producers pause briefly while another in-sync replica takes over.`,
+    action: "Elect leader",
+  };
+  previewDialog({
+    ...wording,
+    content: field("New leader", choice),
+    step() {
+      if (able.length === 0) throw new FormError("No other replica is in sync.", choice);
+      return { action: "elect", kind: "topic", name: topic, settings: { partition: partition.partition, node: choice.value, unclean } };
+    },
+    async send(query, step) {
+      await place("leader", step, query);
       toast(`Node ${choice.value} leads ${name}.`);
       done();
     },

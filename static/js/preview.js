@@ -6,7 +6,7 @@ import { field, h, notice, sentence, toast } from "./dom.js";
 import { plural } from "./format.js";
 
 /**
- * @typedef {{ action: string, kind: string, name: string, settings?: any }} Step
+ * @typedef {{ action: string, kind: string, name: string, isNew?: boolean, settings?: any }} Step
  * @typedef {{ detail: string, field?: string, unit?: string, count?: number }} Loss
  * @typedef {{ losses?: Loss[], preview?: string, refusal?: { detail: string, field?: string, needs_force?: boolean } }} Result
  * @typedef {{ if_preview?: string, force?: boolean }} Query
@@ -18,12 +18,13 @@ import { plural } from "./format.js";
  * @property {string} [intro]
  * @property {unknown} [content]
  * @property {string} action The label of the button.
- * @property {"primary" | "danger"} [kind] With `danger`, the losses are the purpose. Otherwise they need the user's consent.
+ * @property {"primary" | "danger"} [kind]
+ * @property {boolean} [isIntended] Whether the losses are the purpose, as with `danger`. Otherwise they need the user's consent.
  * @property {() => Step} step Reads the form, and throws its mistakes.
  * @property {boolean} [isLive] Whether the preview follows the form. Otherwise it waits for the button.
  * @property {(step: Step) => Promise<Node>} [details] Loads more to show with the losses.
  * @property {string} [typedName] What the user must type to confirm.
- * @property {(query: Query, step: Step) => Promise<unknown>} send
+ * @property {(query: Query, step: Step, losses: Loss[]) => Promise<unknown>} send
  */
 
 /**
@@ -31,7 +32,7 @@ import { plural } from "./format.js";
  * @param {Options} options
  * @returns {HTMLDialogElement}
  */
-export function previewDialog({ title, intro, content, action, kind = "primary", step: readStep, isLive = true, details, typedName, send }) {
+export function previewDialog({ title, intro, content, action, kind = "primary", isIntended = kind === "danger", step: readStep, isLive = true, details, typedName, send }) {
   const fields = h("div", { class: "dialog-body" }, content);
   const view = h("div", { class: "preview", "aria-live": "polite" });
   const consent = h("input", { type: "checkbox", name: "consent" });
@@ -41,7 +42,7 @@ export function previewDialog({ title, intro, content, action, kind = "primary",
 
   /** @type {(name?: string) => HTMLInputElement | null} */
   const controlOf = (name = "") => fields.querySelector(`[name="${CSS.escape(name)}"]`);
-  const needsConsent = (/** @type {Result} */ { losses, refusal }) => refusal?.needs_force || (losses !== undefined && kind !== "danger");
+  const needsConsent = (/** @type {Result} */ { losses, refusal }) => refusal?.needs_force || (losses !== undefined && !isIntended);
 
   /** @param {Loss} loss */
   function lossLine({ detail, field: name, unit, count }) {
@@ -108,7 +109,7 @@ export function previewDialog({ title, intro, content, action, kind = "primary",
     const seen = latest?.step === JSON.stringify(step) ? latest.result : undefined;
     const result = seen?.preview === undefined ? await load(step) : seen;
     if (result.preview === undefined) {
-      if (step.action === "put") await api.checkExistence(step);
+      if (step.action === "put" && !step.isNew) await api.checkExistence(step);
       throw Object.assign(new FormError(result.refusal?.detail, controlOf(result.refusal?.field)), { title: "The node refuses this" });
     }
     const isUnread = result !== seen && result.losses !== undefined;
@@ -127,9 +128,9 @@ export function previewDialog({ title, intro, content, action, kind = "primary",
     async submit() {
       const step = readStep();
       if (typedName !== undefined && typed.value.trim() !== typedName.trim()) throw new FormError(`Type “${typedName}” to confirm.`, typed);
-      const { preview, refusal } = await agreed(step);
+      const { preview, refusal, losses = [] } = await agreed(step);
       try {
-        await send({ if_preview: preview, force: refusal?.needs_force }, step);
+        await send({ if_preview: preview, force: refusal?.needs_force }, step, losses);
       } catch (thrown) {
         const error = /** @type {api.ApiError} */ (thrown);
         if (error.status === 409 || error.outcome === "unknown") reload(step);

@@ -5,11 +5,12 @@ import { json, request, writeOnce } from "./api.js";
 import { single } from "./directory.js";
 import { button, h, tile, toast } from "./dom.js";
 import { findingsList } from "./findings.js";
-import { TIME_ZONE, amount } from "./format.js";
+import { amount } from "./format.js";
 import { healthFindings } from "./health.js";
 import { members } from "./json.js";
 import { deletionDialog } from "./preview.js";
 import { MISSED, scheduleDialog } from "./schedule_form.js";
+import { timesList } from "./schedule_times.js";
 import { stateOf, timingOf, when } from "./schedules.js";
 import { facts } from "./settings.js";
 
@@ -17,21 +18,6 @@ const DECLARED = "A worker declares this schedule for its task. To stop it, paus
 
 /** @type {(name: string, record?: string) => boolean} A user may choose such a name too, so a visible record must name the task. */
 const isDeclared = (name, record) => (record === undefined ? name.includes(".cron.") : name.endsWith(`.cron.${JSON.parse(record).headers?.task}`));
-
-/**
- * A due time as the clocks of the schedule's zone show it, unless that is the reader's.
- * @param {string | undefined} time
- * @param {import("./schedules.js").Schedule} schedule
- */
-function inOwnZone(time, { timezone: timeZone = TIME_ZONE }) {
-  if (time === undefined || timeZone === TIME_ZONE) return undefined;
-  try {
-    return `${new Date(time).toLocaleString("en-GB", { timeZone, weekday: "short", hour: "2-digit", minute: "2-digit" })} in ${timeZone}`;
-  } catch {
-    // The node may know a zone that the browser does not.
-    return undefined;
-  }
-}
 
 /**
  * Fills the page of the schedule `name`.
@@ -72,12 +58,13 @@ export function schedule(root, signal, name) {
     change.onclick = () => scheduleDialog(load, one, record);
     remove.hidden = !one.may_delete;
     declared.hidden = !isDeclared(name, record);
-    next.set(when(one.next_time), inOwnZone(one.next_time, one) ?? "in your time zone");
-    last.set(when(one.last_time), inOwnZone(one.last_time, one) ?? "due time of the last record");
+    next.set(when(one.next_time), "in your time zone");
+    last.set(when(one.last_time), "due time of the last record");
     written.set(one.written === undefined ? "?" : amount(one.written), "due times with a record");
     skipped.set(one.skipped === undefined ? "?" : amount(one.skipped), "missed times without one");
     const list = facts([
       ["Timing", timingOf(one), one.cron === undefined ? "every" : "cron, timezone"],
+      ["Next runs", one.next_times ? timesList(one.next_times) : "None", "next_times"],
       ["Topic", one.topic, "topic"],
       ["Record", record ?? "Hidden", "record"],
       ["Encoded by the schema", one.encode ? "Yes" : "No", "encode"],

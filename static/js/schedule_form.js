@@ -4,6 +4,7 @@ import { FormError } from "./dialog.js";
 import { field, h, select } from "./dom.js";
 import { TIME_ZONE, exactSpan, spanText } from "./format.js";
 import { ownedDialog } from "./preview.js";
+import { forecast } from "./schedule_times.js";
 
 /** @type {Record<string, string>} */
 export const MISSED = { latest: "The newest is written", all: "The newest 1,000 are written", skip: "None is written" };
@@ -37,19 +38,27 @@ export function scheduleDialog(onSaved, current, currentRecord = '{"value": "tic
   kind.addEventListener("change", arrange);
   arrange();
 
+  function timing() {
+    const control = kind.value === "cron" ? cron : every;
+    if (control.value.trim() === "") throw new FormError("Enter when the schedule is due.", control);
+    return control === cron ? { cron: cron.value, timezone: timezone.value.trim() || undefined } : { every: spanText(every.value) };
+  }
+  const runs = forecast(timing);
+  for (const control of [kind, cron, timezone, every]) control.addEventListener(control === kind ? "change" : "input", runs.update);
+  runs.update();
+
   function read() {
     try {
       JSON.parse(record.value);
     } catch (error) {
       throw new FormError(`The record is not JSON: ${/** @type {Error} */ (error).message}`, record);
     }
-    const timing = kind.value === "cron" ? { cron: cron.value, timezone: timezone.value.trim() || undefined } : { every: spanText(every.value) };
-    const settings = JSON.stringify({ topic: topic.value.trim(), ...timing, missed: missed.value, encode: encode.value === "yes" });
+    const settings = JSON.stringify({ topic: topic.value.trim(), ...timing(), missed: missed.value, encode: encode.value === "yes" });
     // The record goes as it was typed, so that its numbers keep their digits.
     return `{"record":${record.value},${settings.slice(1)}`;
   }
   const content = [
-    !current && field("Name", name), field("Topic", topic), field("Timing", kind), ...byCron, zones, byInterval,
+    !current && field("Name", name), field("Topic", topic), field("Timing", kind), ...byCron, zones, byInterval, runs.element,
     field("Record", record, "A JSON object with a value, and optionally a key and headers."),
     field("Missed times", missed), field("Encode with the topic's schema", encode),
   ];

@@ -9,8 +9,8 @@ import { mayAny } from "./session.js";
 
 /**
  * @typedef {{ name: string, state: string, error?: { detail: string }, topic: string, cron?: string, timezone?: string, every_ms?: number,
- *   missed: string, encode: boolean, owner?: string, next_time?: string, last_time?: string, written?: number, skipped?: number, node?: string,
- *   may_change: boolean, may_run: boolean, may_delete: boolean }} Schedule
+ *   missed: string, encode: boolean, owner?: string, next_time?: string, next_times?: string[], last_time?: string, written?: number, skipped?: number,
+ *   node?: string, may_change: boolean, may_run: boolean, may_delete: boolean }} Schedule
  */
 
 /**

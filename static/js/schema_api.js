@@ -24,8 +24,8 @@ function segment(subject) {
 
 /** @type {(path: string, signal?: AbortSignal) => Promise<any>} */
 const get = async (path, signal) => (await json("GET", path, { signal })).body;
-/** @type {(method: string, path: string, body?: unknown) => Promise<any>} */
-const send = async (method, path, body) => (await json(method, path, { body: JSON.stringify(body) })).body;
+/** @type {(method: string, path: string, body?: unknown, query?: object) => Promise<any>} */
+const send = async (method, path, body, query) => (await json(method, path, { query, body: JSON.stringify(body) })).body;
 
 /** @type {(signal?: AbortSignal) => Promise<string[]>} */
 export const subjects = (signal) => get("/subjects", signal);
@@ -46,8 +46,8 @@ export const register = (subject, definition, isNew) => conditionally({ kind: "s
 /** @type {(subject: string, definition: Definition) => Promise<{ is_compatible: boolean, messages?: string[] }>} */
 export const check = (subject, definition) => send("POST", `/compatibility/subjects/${segment(subject)}/versions?verbose=true`, definition);
 
-/** @type {(subject: string) => Promise<number[]>} */
-export const deleteSubject = (subject) => send("DELETE", `/subjects/${segment(subject)}`);
+/** @type {(subject: string, query: object) => Promise<number[]>} */
+export const deleteSubject = (subject, query) => send("DELETE", `/subjects/${segment(subject)}`, undefined, query);
 
 /** @type {(subject: string, signal: AbortSignal) => Promise<string>} The level that applies, whether it is the subject's own or not. */
 export const level = async (subject, signal) => (await get(`/config/${segment(subject)}?defaultToGlobal=true`, signal)).compatibilityLevel;
@@ -60,5 +60,5 @@ const bindingPath = (/** @type {string} */ topic) => `/v1/topics/${encodeURIComp
 /** @type {(topic: string, signal?: AbortSignal) => Promise<Binding>} */
 export const binding = (topic, signal) => get(bindingPath(topic), signal);
 
-/** @type {(topic: string, binding: Binding) => Promise<void>} */
-export const bind = (topic, wanted) => (wanted.key || wanted.value ? send("PUT", bindingPath(topic), wanted) : send("DELETE", bindingPath(topic)));
+/** @type {(topic: string, binding: Binding, query: object) => Promise<void>} */
+export const bind = (topic, wanted, query) => (wanted.key || wanted.value ? send("PUT", bindingPath(topic), wanted, query) : send("DELETE", bindingPath(topic), undefined, query));

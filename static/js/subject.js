@@ -126,8 +126,7 @@ export async function subject(root, signal, name, number) {
     noun: "subject",
     name,
     intro: "This is a soft delete: the versions disappear from lists and checks, and existing records can still be decoded.",
-    // The registry's routes take no condition.
-    remove: () => registry.deleteSubject(name),
+    remove: (_, query) => registry.deleteSubject(name, query),
   });
   const register = () => registerDialog(version, (registered) => { location.hash = subjectHref(name, registered.version); });
   head.append(h("div", { class: "row" },

@@ -1,11 +1,11 @@
 // A push subscription's settings as a list, and the dialogs that create one, change it, replay it and rotate its secret.
 
-import { put } from "./api.js";
+import { objectPath, put, request } from "./api.js";
 import { FormError, formDialog } from "./dialog.js";
 import { button, copyText, field, h, notice, toast } from "./dom.js";
 import { FAIRNESS_FIELDS, fairnessFacts } from "./fairness.js";
-import { count, exactSpan, plural, spanText } from "./format.js";
-import { editDialog } from "./preview.js";
+import { count, exactSpan, spanText } from "./format.js";
+import { editDialog, previewDialog } from "./preview.js";
 import { minute, textInput } from "./security.js";
 import { facts, readCount, settingsForm } from "./settings.js";
 import * as api from "./subscription_api.js";
@@ -262,15 +262,16 @@ export function rotateDialog(name, done) {
  */
 export function replayDialog(name, done) {
   const since = timeField("Since", "since");
-  formDialog({
+  previewDialog({
     title: `Replay ${name}?`,
-    intro: "The endpoint gets all records since this time again, each with a new webhook-id unless the subscription has stable ids.",
+    intro: "Each record gets a new webhook-id, unless the subscription has stable ids.",
     content: [since.element, h("p", { class: "hint" }, "Such as -1h, 2027-01-04 14:00, 2027-01-04 14:00 UTC or earliest.")],
     action: "Replay",
-    async submit() {
-      const { state, backlog } = await api.replay(name, since.read());
-      const pending = backlog === undefined ? "The replay has begun" : `The backlog is now ${plural(backlog, "record")}`;
-      toast(`${pending}.${state === "paused" ? " Nothing is sent until you resume the subscription." : ""}`);
+    isIntended: true,
+    step: () => ({ action: "replay", kind: "subscription", name, settings: { since: since.read() } }),
+    async send(query, { settings }) {
+      await request("POST", `${objectPath("subscription", name)}/replay`, { query, body: JSON.stringify(settings) });
+      toast("The records are queued again.");
       done();
     },
   });

@@ -1,7 +1,7 @@
 // The tab that shows and changes the subjects that a topic is bound to.
 
-import { formDialog } from "./dialog.js";
 import { button, failure, field, h, notice, select, toast } from "./dom.js";
+import { previewDialog } from "./preview.js";
 import * as registry from "./schema_api.js";
 import { subjectHref } from "./schemas.js";
 import { may } from "./session.js";
@@ -21,14 +21,18 @@ function bindDialog(topic, current, subjects, done) {
     const names = bound === undefined || subjects.includes(bound) ? subjects : [bound, ...subjects];
     return select([["", "Not validated"], ...names.map((name) => [name, name])], bound ?? "", { name: part });
   });
-  formDialog({
+  previewDialog({
     title: `Schema of ${topic}`,
     intro: subjects.length === 0 ? "There are no subjects to choose from. Register a schema first." : "Records that the topic has already are not checked.",
     content: h("div", { class: "fields" }, PARTS.map(([, label], at) => field(label, controls[at]))),
     action: "Save",
-    async submit() {
+    isIntended: true,
+    step() {
       const chosen = PARTS.map(([part], at) => /** @type {const} */ ([part, { subject: controls[at].value }]));
-      await registry.bind(topic, Object.fromEntries(chosen.filter(([, { subject }]) => subject !== "")));
+      return { action: "bind", kind: "topic", name: topic, settings: Object.fromEntries(chosen.filter(([, { subject }]) => subject !== "")) };
+    },
+    async send(query, { settings }) {
+      await registry.bind(topic, settings, query);
       toast("Schema saved.");
       done();
     },

@@ -5,7 +5,7 @@ import { FormError, formDialog } from "./dialog.js";
 import { field, h, iconButton, toast } from "./dom.js";
 import { bytes, count, exactBytes, parseSize } from "./format.js";
 import { passwordFields } from "./password.js";
-import { deletionDialog } from "./preview.js";
+import { deletionDialog, editDialog } from "./preview.js";
 import { ROLES, checkboxes, minute, securityPage, textInput } from "./security.js";
 import { user as currentUser } from "./session.js";
 
@@ -75,18 +75,16 @@ function createDialog(done) {
  * @param {User} user
  * @param {() => void} done
  */
-function editDialog(user, done) {
+function rolesDialog(user, done) {
   const roles = roleFields(user.roles);
   const limits = limitFields(user.limits);
-  formDialog({
+  editDialog({
+    kind: "user",
+    name: user.name,
     title: `Roles and limits of ${user.name}`,
     content: [...roles.elements, limits.element],
-    action: "Save",
-    async submit() {
-      await api.put({ kind: "user", name: user.name, settings: { roles: roles.read(), limits: limits.read() } });
-      toast(`User ${user.name} saved.`);
-      done();
-    },
+    read: () => ({ roles: roles.read(), limits: limits.read() }),
+    done,
   });
   roles.first.focus();
 }
@@ -152,7 +150,7 @@ export function users(root, signal) {
     { label: "Created", text: (user) => minute(user.created_at) },
     {
       label: "Change", align: "end", node: (user) => h("span", { class: "row tight nowrap" },
-        iconButton(`Roles and limits of ${user.name}`, "edit", { onclick: () => editDialog(current(user), reload) }),
+        iconButton(`Roles and limits of ${user.name}`, "edit", { onclick: () => rolesDialog(current(user), reload) }),
         iconButton(`Set the password of ${user.name}`, "key", { onclick: () => passwordDialog(user.name, reload) }),
         iconButton(`Delete user ${user.name}`, "trash", { onclick: () => deleteDialog(user.name, reload) })),
     },

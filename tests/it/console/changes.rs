@@ -4,18 +4,20 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::cli::subscriptions::Endpoint;
+use crate::console::auth::log_in;
 use crate::console::autoscaler::fill;
 use crate::console::cluster::{says, shows};
 use crate::console::{produce, put, records};
 use crate::support::Node;
 use crate::support::caller::{Caller, Reply};
+use crate::support::server::{ADMIN_PASSWORD, Server};
 use crate::support::webdriver::Browser;
 
 const SUBMIT: &str = "dialog [type=submit]";
 const CONSENT: &str = "dialog [name=consent]";
 
 /// Waits until the dialog's preview has this text.
-async fn previews(browser: &Browser, text: &str) {
+pub(crate) async fn previews(browser: &Browser, text: &str) {
     let script = format!(
         "return document.querySelector('dialog .preview')?.textContent.includes({})",
         json!(text)
@@ -173,4 +175,55 @@ async fn a_loss_is_shown_as_the_node_counts_it_and_again_if_it_has_grown() {
     let mut troubles = browser.troubles().await;
     troubles.retain(|it| !it.contains("Failed to load resource"));
     assert_eq!(troubles, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_rights_names_what_it_stops_even_if_that_is_newer_than_the_page() {
+    let (server, browser) = (Server::start().await, Browser::start().await);
+    let admin = &server.admin;
+    admin.topic("t", &[]).await;
+    let ada = admin.user("ada", &["operator"]).await;
+    browser
+        .open(&format!("{}/#/api-keys", server.node.url()))
+        .await;
+    log_in(&browser, "admin", ADMIN_PASSWORD).await;
+    let revoke = "[aria-label='Revoke key test of ada']";
+    browser.click(revoke, None).await;
+    browser.find("dialog:has(.preview:empty)", None).await;
+    let nightly = json!({"topic": "t", "record": {"value": 1}, "cron": "0 0 29 2 *"});
+    ada.put("/v1/schedules/nightly", nightly).await.success();
+    let refuse = async || {
+        previews(&browser, "stops schedule nightly").await;
+        browser.click("dialog button", Some("Cancel")).await;
+    };
+    browser.click(SUBMIT, None).await;
+    refuse().await;
+
+    browser.click(".tabs a", Some("ACLs")).await;
+    browser.click("main button", Some("Add ACL")).await;
+    fill(&browser, "principal", "ada").await;
+    fill(&browser, "name", "t").await;
+    browser.click("dialog option[value=deny]", None).await;
+    browser.click("dialog [value=write]", None).await;
+    browser.click(SUBMIT, None).await;
+    refuse().await;
+
+    browser.click(".tabs a", Some("Users")).await;
+    browser.click("[aria-label='Delete user ada']", None).await;
+    refuse().await;
+    let unaware = admin.put("/v1/users/ada?if_preview=p", json!({"roles": []}));
+    unaware.await.failed(409, "stops schedule nightly");
+    browser
+        .click("[aria-label='Roles and limits of ada']", None)
+        .await;
+    browser.click("dialog [value=operator]", None).await;
+    browser.click(SUBMIT, None).await;
+    previews(&browser, "stops schedule nightly").await;
+    ada.post("/v1/schedules/nightly/run", json!({}))
+        .await
+        .success();
+    browser.click(CONSENT, None).await;
+    browser.click(SUBMIT, None).await;
+    shows(&browser, "dialog", &[]).await;
+    assert_eq!(admin.get("/v1/users/ada").await.ok()["roles"], json!([]));
 }

@@ -4,6 +4,7 @@ use pilgrimage::types::{TopicName, TopicPatch};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use crate::console::changes::previews;
 use crate::console::data::tiles;
 use crate::console::produce;
 use crate::support::cluster::Cluster;
@@ -162,7 +163,20 @@ async fn a_node_is_drained_after_a_question_and_kept_again_with_a_click() {
     browser
         .until("return document.querySelectorAll('td[data-label=\"Replica\"]').length === 4")
         .await;
-    assert_eq!(browser.troubles().await, [""; 0]);
+
+    // A new topic leaves the drain of an open dialog nowhere to go.
+    browser.click(".page-head button", Some("Drain")).await;
+    browser.find("dialog:has(.preview:empty)", None).await;
+    cluster.topic("everywhere", 2).await;
+    browser.click("dialog button[type=submit]", None).await;
+    previews(&browser, "no other node can take (2 replicas)").await;
+    browser.find(".page-head .state", Some("Active")).await;
+    browser.click("dialog [name=consent]", None).await;
+    browser.click("dialog button[type=submit]", None).await;
+    says(&browser, ".page-head .state", "Draining").await;
+    let mut troubles = browser.troubles().await;
+    troubles.retain(|it| !it.contains("status of 409"));
+    assert_eq!(troubles, [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -213,8 +227,13 @@ async fn a_partition_whose_only_disk_is_lost_is_given_up_from_the_list_of_partit
     cluster.told(&["topic", "create", "lost", "-p", "1", "-r", "1"]);
     cluster.told(&["cluster", "reassign", "lost", "0", "three", "--wait"]);
     assert!(cluster.nodes.remove(2).terminate().success());
-    cluster.add("three", "another disk").await;
     let browser = Browser::start().await;
+    cluster.open(&browser, "cluster/nodes/three").await;
+    says(&browser, ".page-head .state", "Offline").await;
+    browser.click(".page-head button", Some("Replace")).await;
+    says(&browser, ".dialog-intro", "Start the node again").await;
+    previews(&browser, "the only complete replica of lost/0").await;
+    cluster.add("three", "another disk").await;
 
     cluster.open(&browser, "topics/lost/partitions").await;
     browser
@@ -260,6 +279,8 @@ async fn copies_and_leaders_are_moved_from_the_list_of_partitions() {
     browser
         .click("dialog select[name=leader] option", Some(other))
         .await;
+    previews(&browser, "may be undone within seconds").await;
+    browser.click("dialog [name=consent]", None).await;
     browser.click("dialog button[type=submit]", None).await;
     browser.find("td[data-label=Leader]", Some(other)).await;
 
@@ -272,6 +293,7 @@ async fn copies_and_leaders_are_moved_from_the_list_of_partitions() {
     browser
         .click(&format!("dialog input[value={outside}]"), None)
         .await;
+    previews(&browser, &format!("deletes the replica on node {leader}")).await;
     browser.click("dialog button[type=submit]", None).await;
     let mut replicas = [other.as_str(), outside];
     replicas.sort_unstable();

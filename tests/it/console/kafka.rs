@@ -101,6 +101,12 @@ async fn an_open_transaction_is_shown_and_can_be_aborted() {
         says(&browser, "tbody tr", id).await;
     }
     browser.click("td button", Some("Abort")).await;
+    says(
+        &browser,
+        "dialog .loss",
+        "This discards the records of the transaction that began at",
+    )
+    .await;
     browser
         .click("dialog button", Some("Abort transaction"))
         .await;

@@ -4,6 +4,7 @@ use serde_json::json;
 
 use crate::cli::subscriptions::Endpoint;
 use crate::console::autoscaler::fill;
+use crate::console::changes::previews;
 use crate::console::cluster::{says, shows};
 use crate::console::link::{Link, State};
 use crate::console::{listed, named, produce, put};
@@ -71,22 +72,34 @@ async fn a_time_is_in_the_zone_of_its_reader_and_partitions_are_merged_from_it()
     pause.await.success();
     visit("subscriptions/s").await;
     // Untouched, the field means the last hour.
-    for (typed, backlog) in [(None, "1 record"), (Some("2026-01-04 14:00"), "61 records")] {
+    for (typed, count) in [(None, "1 record"), (Some("2026-01-04 14:00"), "61 records")] {
         browser.click("main button", Some("Replay")).await;
         shows(&browser, "dialog label", &["Since (America/Los_Angeles)"]).await;
         if let Some(text) = typed {
             fill(&browser, "since", text).await;
         }
+        previews(&browser, &format!("({count})")).await;
+        previews(&browser, "nothing until the subscription is resumed").await;
         browser.click("dialog [type=submit]", None).await;
-        let told = format!("The backlog is now {backlog}. Nothing is sent until you resume");
-        says(&browser, ".toast", &told).await;
+        shows(&browser, "dialog", &[]).await;
     }
+    assert_eq!(api.get("/v1/subscriptions/s").await.ok()["backlog"], 61);
 
-    let nightly = json!({"topic": "t", "cron": "0 9 29 2 *", "timezone": "Europe/Berlin", "record": {"value": 1}});
-    api.put("/v1/schedules/t", nightly).await.success();
-    visit("schedules/t").await;
-    let note = "return document.querySelector('.tile-note')?.textContent.endsWith('09:00 in Europe/Berlin')";
-    browser.until(note).await;
+    // A schedule's times are those of its own zone, before it is saved and afterwards.
+    let at_nine = "const times = [...document.querySelectorAll('.due-times time')].map((it) => it.textContent);
+        return times.length === 5 && times.every((it) => /29 February .* 09:00:00 .UTC.01:00/.test(it))";
+    visit("schedules").await;
+    browser.click("main button", Some("New schedule")).await;
+    fill(&browser, "cron", "0 9 30 2 *").await;
+    says(&browser, ".forecast", "Cron \"0 9 30 2 *\" is never due").await;
+    fill(&browser, "cron", "0 9 29 2 *").await;
+    fill(&browser, "timezone", "Europe/Berlin").await;
+    browser.until(at_nine).await;
+    fill(&browser, "name", "t").await;
+    fill(&browser, "topic", "t").await;
+    browser.click("dialog [type=submit]", None).await;
+    shows(&browser, "dialog", &[]).await;
+    browser.until(at_nine).await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }
 

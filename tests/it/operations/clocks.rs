@@ -149,6 +149,8 @@ async fn a_late_start_holds_deletion_until_an_operator_resumes_it() {
     let browser = Browser::start().await;
     browser.open(&format!("{}/#/cluster", node.url())).await;
     browser.click("p button", Some("Resume retention")).await;
+    let loss = "This removes the records of topic lost that are past their retention (1 record).";
+    browser.find("dialog .loss", Some(loss)).await;
     browser.click("dialog button[type=submit]", None).await;
     is_emptied(&caller, "lost").await;
     assert_eq!(browser.troubles().await, [""; 0]);

@@ -23,6 +23,8 @@ async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {
     browser.open(&format!("{url}/#/cluster")).await;
     shows(&browser, "td[data-label=Levels]", &["2 to 10"; 3]).await;
     browser.click("p button", Some("Finalize upgrade")).await;
+    let loss = "This ends the way back to any version that lacks cluster level 10.";
+    shows(&browser, "dialog .loss", &[loss]).await;
     browser.click("dialog button[type=submit]", None).await;
     browser
         .find("p span", Some("The cluster is at level 10."))
