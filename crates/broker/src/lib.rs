@@ -84,8 +84,8 @@ pub mod positions {
 /// What protocols name of jobs.
 pub mod jobs {
     pub use pilgrimage_messaging::jobs::{
-        Completed, Completion, Ending, Failure, FollowedJob, JobEndings, JobError, JobEvent,
-        JobEvents, JobLabels, JobQuery, JobTerms, results_topic,
+        Completed, Completion, Ending, Failure, FailureQuery, FollowedJob, JobEndings, JobError,
+        JobEvent, JobEvents, JobLabels, JobQuery, JobTerms, results_topic,
     };
 }
 

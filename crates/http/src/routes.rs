@@ -156,6 +156,20 @@ fn routes(admission: Option<Admission>) -> ApiRouter {
         .on_list(on(Describe, On::Job), routes!(jobs::callers::get_job))
         .on(on(Alter, On::Group), routes!(jobs::callers::cancel_job))
         .on(on(Alter, On::Group), routes!(jobs::callers::retry_job))
+        .on(on(Alter, On::Group), routes!(jobs::callers::run_job))
+        .on(on(Describe, On::Group), routes!(jobs::list::count_jobs))
+        .on(
+            on(Describe, On::Group),
+            routes!(jobs::failures::summarize_failures),
+        )
+        .on(
+            on(Alter, On::Group),
+            routes!(jobs::failures::retry_failures),
+        )
+        .on(
+            on(Alter, On::Group),
+            routes!(jobs::failures::discard_failures),
+        )
         .on(
             on(Read, On::Worker),
             routes!(jobs::workers::add_job_progress),

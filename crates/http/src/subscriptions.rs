@@ -9,6 +9,7 @@ use utoipa::IntoParams;
 
 use super::auth::caller::Caller;
 use super::codec::{query, settings};
+use super::conditions::only_creates;
 use super::conn::response_budget::ResponseBudget;
 use super::consume::all_keys::AllKeys;
 use super::consume::groups::{PageParams, start};
@@ -95,6 +96,7 @@ pub(super) fn wire(status: SubscriptionStatus, secret: Option<Secret>) -> Subscr
         previous_secret_expires_at: previous_expiry.map(Timestamp::rfc3339),
         backlog: counts.map(|counts| counts.ready + counts.in_flight + counts.delayed),
         counts,
+        pending_dead_letters: status.pending_dead_letters,
         node: status.node,
         delivered: activity.delivered,
         failed: activity.failed,
@@ -165,9 +167,7 @@ pub(super) async fn put_subscription(
             .as_deref()
             .map(|text| start(Some(text), &app))
             .transpose()?,
-        only_create: headers
-            .get(header::IF_NONE_MATCH)
-            .is_some_and(|tag| tag == "*"),
+        only_create: only_creates(&headers),
         force: params.force,
         patch,
     };

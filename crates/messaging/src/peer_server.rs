@@ -256,6 +256,8 @@ carried!(
     crate::jobs::requests::SnoozeJobs,
     crate::jobs::requests::ExplainLosses,
     crate::jobs::requests::FindJobs,
+    crate::jobs::requests::CountJobs,
+    crate::jobs::requests::RunJobNow,
     crate::jobs::requests::ReadStack,
     crate::jobs::requests::RejectJobs,
     crate::jobs::requests::SetTimeouts,

@@ -162,6 +162,7 @@ pub struct SubscriptionStatus {
     /// The default, unless the caller may see them.
     pub event_types: EventTypes,
     pub queue: Option<ListedQueue>,
+    pub pending_dead_letters: Option<u64>,
     /// The node that runs it.
     pub node: Option<String>,
     pub activity: Activity,
@@ -281,6 +282,13 @@ impl Subscriptions {
             self.backing_queues(&definitions),
             self.activities(&definitions, with_attempts)
         );
+        let described = Vec::from_iter(definitions.iter().filter_map(|it| {
+            let partitions = &queues.get(&it.queue)?.partitions;
+            Some((&it.queue, it.dead_letter_topic(), &partitions[..]))
+        }));
+        let names = Vec::from_iter(described.iter().map(|it| it.0.clone()));
+        let pending = self.dead_letters.pending_counts(described).await;
+        let pending = BTreeMap::from_iter(names.into_iter().zip(pending));
         let (at, view) = (self.node.now(), self.node.view());
         let statuses = definitions.into_iter().map(|definition| {
             let activity = activities
@@ -294,6 +302,7 @@ impl Subscriptions {
                 event_types: EventTypes::default(),
                 change_warning: None,
                 queue: queues.remove(&definition.queue),
+                pending_dead_letters: pending.get(&definition.queue).copied().flatten(),
                 node: runner.map(|node| self.node.name_of(node)),
                 rate: activity.rate(at),
                 activity,

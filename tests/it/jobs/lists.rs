@@ -1,4 +1,4 @@
-//! Lists of jobs by state and by key.
+//! Lists and counts of jobs by state and by key.
 
 use serde_json::{Value, json};
 
@@ -19,13 +19,84 @@ async fn listed(api: &Api, query: &str) -> Vec<Value> {
     }
 }
 
-async fn inputs(api: &Api, query: &str) -> Vec<u64> {
+pub(super) async fn inputs(api: &Api, query: &str) -> Vec<u64> {
     Vec::from_iter(
         listed(api, query)
             .await
             .iter()
             .map(|it| it["input"].as_u64().unwrap()),
     )
+}
+
+/// Each count is exact, and is the length of its list.
+async fn counts_match_lists(api: &Api, filter: &str) {
+    let mut expected = json!({"at_least": []});
+    for state in [
+        "all",
+        "waiting",
+        "delayed",
+        "running",
+        "retrying",
+        "done",
+        "dead",
+        "cancelled",
+        "expired",
+    ] {
+        expected[state] = listed(api, &format!("state={state}&{filter}"))
+            .await
+            .len()
+            .into();
+    }
+    assert_eq!(
+        api.get(&format!("{QUEUE}/job-counts?{filter}")).await,
+        expected,
+        "{filter}"
+    );
+}
+
+#[tokio::test]
+async fn counts_put_a_backoff_among_the_delayed_and_say_when_they_are_lower_bounds() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    api.caller.create("ai", json!({"partitions": 1})).await;
+    api.put(QUEUE, json!({"backoff": "1h", "max_backoff": "1h"}))
+        .await;
+    let record = |n: u64| json!({"value": n, "key": "k", "headers": {"task": if n % 2 == 0 { "mail" } else { "bill" }}});
+    api.post("/v1/topics/ai/records", (0..12).map(record).collect())
+        .await;
+    let taken = take(&api, 8).await;
+    let tokens = |range: std::ops::Range<usize>| {
+        Value::from_iter(taken[range].iter().map(|it| it["token"].clone()))
+    };
+    api.post(
+        ACKNOWLEDGE,
+        json!({"accept": tokens(0..3), "release": tokens(3..6)}),
+    )
+    .await;
+    api.delete("/v1/topics/ai/partitions/0/records?before=1")
+        .await;
+    let counts = api.get(&format!("{QUEUE}/job-counts")).await;
+    assert_eq!(
+        json!([counts["waiting"], counts["delayed"], counts["done"]]),
+        json!([4, 3, 2])
+    );
+    for filter in ["", "task=mail", "task=bill&key=k"] {
+        counts_match_lists(&api, filter).await;
+    }
+
+    api.post("/v1/topics/ai/records", (0..10_000).map(record).collect())
+        .await;
+    for (filter, waiting, bounds) in [
+        ("", 10_004, 0),
+        ("task=mail", 5_000, 9),
+        ("key=k", 1_000, 9),
+    ] {
+        let counts = api.get(&format!("{QUEUE}/job-counts?{filter}")).await;
+        assert_eq!(
+            (&counts["waiting"], list(&counts["at_least"]).len()),
+            (&json!(waiting), bounds)
+        );
+    }
 }
 
 #[tokio::test]
@@ -90,6 +161,9 @@ async fn each_state_and_key_lists_its_jobs_once_and_the_newest_first() {
             expected,
             "{states}"
         );
+    }
+    for filter in ["", "key=%C3%A9%201"] {
+        counts_match_lists(&api, filter).await;
     }
     for job in listed(&api, "state=done,dead,cancelled,running").await {
         let path = format!("{JOBS}/{}?input=true", job["id"].as_str().unwrap());

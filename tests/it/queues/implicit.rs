@@ -18,7 +18,13 @@ async fn submit(caller: &Caller, topic: &str) {
 /// The description of the queue without its counts.
 async fn settings(api: &Api) -> Value {
     let mut queue = api.get(QUEUE).await;
-    let counts = ["counts", "partitions", "exits", "oldest_lock_ms"];
+    let counts = [
+        "counts",
+        "partitions",
+        "exits",
+        "oldest_lock_ms",
+        "pending_dead_letters",
+    ];
     (queue.as_object_mut().unwrap()).retain(|name, _| !counts.contains(&name.as_str()));
     queue
 }

@@ -1,5 +1,6 @@
 //! Jobs: the `job` command.
 
+mod failures;
 mod list;
 mod tables;
 
@@ -65,6 +66,21 @@ enum Action {
     },
     /// List the jobs of a queue, the newest first.
     List(list::List),
+    /// Count the jobs of a queue by state. A + marks a lower bound.
+    Counts(list::Scope),
+    /// Group the dead jobs by error, apart from those that were retried or discarded.
+    Failures(failures::Filter),
+    /// Retry all dead jobs that `failures` shows with the same filters.
+    RetryAll(failures::Filter),
+    /// Discard all dead jobs that `failures` shows with the same filters. They cannot be retried afterwards.
+    DiscardAll(failures::Filter),
+    /// End the delay or the backoff of a job. In any other state, it stays as it is.
+    Run {
+        /// The queue's name.
+        queue: GroupName,
+        /// The job's id, as `submit` prints it, or TOPIC/PARTITION:OFFSET.
+        id: Address,
+    },
     /// List all children that a job has spawned, with their outcomes.
     Children {
         /// The queue's name.
@@ -182,6 +198,15 @@ pub(crate) async fn run(args: JobArgs, target: &Target, output: Output) -> Resul
             end_with(&job, String::new())
         }
         Action::List(args) => list::run(&client, args, output).await,
+        Action::Counts(args) => list::counts(&client, args, output).await,
+        Action::Failures(args) => failures::show(&client, args, output).await,
+        Action::RetryAll(args) => failures::retry(&client, args, output).await,
+        Action::DiscardAll(args) => failures::discard(&client, args, output).await,
+        Action::Run { queue, id } => {
+            let id = job_id(&client, id).await?;
+            let job = client.jobs(&queue).run_now(&id).await?;
+            output.one(&job, || format!("job {id} is {}", state(&job)))
+        }
         Action::Children { queue, id } => {
             let id = job_id(&client, id).await?;
             list::children(&client.jobs(&queue), &id, output).await

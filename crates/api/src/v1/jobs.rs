@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::{Message, MessageState, NewRecord, Problem};
+use super::{DeadLetterId, Message, MessageState, NewRecord, Problem};
 pub use pilgrimage_core::types::Priority;
 use pilgrimage_core::types::TopicName;
 
@@ -185,6 +185,10 @@ pub struct Job {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub retried_as: Option<JobId>,
+    /// Its place in the dead-letter topic. Only a list with `letters` has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub letter: Option<DeadLetterId>,
     /// The job that has replaced it, or that follows its children. Except in a list, all fields but `id` are then that job's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
@@ -309,6 +313,32 @@ pub struct JobList {
     /// Send this as `page_token` to get the next page; absent on the last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_page_token: Option<String>,
+}
+
+/// How many jobs the list of each state has. A retrying job also counts as waiting or delayed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct JobCounts {
+    /// Those in any state.
+    pub all: u64,
+    /// Those that wait for a worker.
+    pub waiting: u64,
+    /// Those that wait for their due time, or for the end of a backoff.
+    pub delayed: u64,
+    /// Those that a worker has.
+    pub running: u64,
+    /// Those that have failed or were snoozed, and will run again.
+    pub retrying: u64,
+    /// Those that a worker has finished.
+    pub done: u64,
+    /// Those that are dead, whether or not their letters are pending.
+    pub dead: u64,
+    /// Those that were cancelled.
+    pub cancelled: u64,
+    /// Those that have not begun in time.
+    pub expired: u64,
+    /// The states whose counts are only lower bounds.
+    #[schema(value_type = Vec<String>)]
+    pub at_least: Vec<JobFilter>,
 }
 
 /// What a worker reports while it runs a job.

@@ -152,6 +152,9 @@ pub struct Queue {
     pub settings: QueueSettings,
     /// Totals over all partitions.
     pub counts: QueueCounts,
+    /// The dead letters that are neither redriven nor discarded; absent if they cannot be counted at present.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_dead_letters: Option<u64>,
     /// The messages that are `ready`, by priority. Absent until a job has had another one than `normal`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -211,6 +214,9 @@ pub struct QueueSummary {
     /// Message counts by state.
     #[serde(flatten)]
     pub counts: QueueCounts,
+    /// The dead letters that are neither redriven nor discarded; absent if they cannot be counted at present.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_dead_letters: Option<u64>,
     /// Present and true if the queue is paused.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,

@@ -280,6 +280,9 @@ pub struct Subscription {
     /// Record counts by state; absent if the coordinator did not respond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub counts: Option<QueueCounts>,
+    /// The dead letters that are neither redriven nor discarded; absent if they cannot be counted at present.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_dead_letters: Option<u64>,
     /// The node that runs it; absent while none does. The fields below start over when it moves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,

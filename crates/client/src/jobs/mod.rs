@@ -6,6 +6,7 @@ mod check;
 mod children;
 mod deadline;
 mod events;
+mod failures;
 mod handler;
 mod list;
 mod places;
@@ -22,6 +23,7 @@ use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
 pub use self::events::{JobEvent, JobEvents};
+pub use self::failures::FailureFilter;
 pub use self::handler::{JobOutcome, RunningJob, StopReason};
 pub use self::list::ListJobs;
 pub use self::worker::JobWorker;
@@ -203,6 +205,15 @@ impl Jobs {
     /// `conflict` for a job in another state; otherwise as [`get`](Self::get).
     pub async fn retry(&self, id: &JobId) -> Result<Job, ClientError> {
         let call = self.client.request(Method::POST, &self.path(id, "/retry"));
+        call.repeatable(true).json().await
+    }
+
+    /// Ends the delay or the backoff of a job, and returns it. In any other state, it stays as it is.
+    ///
+    /// # Errors
+    /// `conflict` if the queue needs the job's key, and has not come to it yet; otherwise as [`get`](Self::get).
+    pub async fn run_now(&self, id: &JobId) -> Result<Job, ClientError> {
+        let call = self.client.request(Method::POST, &self.path(id, "/run"));
         call.repeatable(true).json().await
     }
 

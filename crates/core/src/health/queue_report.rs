@@ -33,7 +33,7 @@ pub enum Holdup {
     KeyOrder,
     /// Its `max_in_flight`.
     MaxInFlight,
-    /// All its workers are busy.
+    /// All its workers are busy, or between two polls.
     TooFewWorkers,
     /// A node tells its workers to retry later, because of a budget, a quota, a full disk or an outage.
     WorkersRefused,
@@ -198,6 +198,7 @@ impl Demand {
                 Some(Holdup::NoWorker)
             }
             Some(limit) => Some(limit),
+            None if !self.has_worker => Some(Holdup::NoWorker),
             None => (!self.has_spare_workers && is_late).then_some(Holdup::TooFewWorkers),
         };
         let held_by = held_by.map(|cause| match self.has_refused_workers {
@@ -206,6 +207,9 @@ impl Demand {
         });
         let explain = |cause: Holdup| match cause.explain(queue) {
             texts if cause == Holdup::WorkersRefused => texts,
+            (_, hint) if cause == Holdup::TooFewWorkers && self.busy == 0 => {
+                ("its workers are between two polls".into(), hint)
+            }
             (detail, hint)
                 if cause != Holdup::Paused && self.busy != 0 && SILENCE_MS <= self.silent_ms =>
             {

@@ -44,6 +44,7 @@ capabilities! {
 
     10 ImplicitQueues   "The provisional queue that a submission creates, the settings of a deleted queue, and the request for both."
     10 JobTerms         "Unique jobs, expiry and children: the salt of names, the scans for terms, and the records that lead to a job's successor."
+    10 JobTools         "The requests that count a queue's jobs by state, and that run a delayed job now."
     10 KeptAppendTimes  "Compacted batches that say that all their records have the append time of their header."
     10 LetterSources    "The topics whose dead letters or results a topic holds, and the request that finds those of earlier ones."
     10 MirrorReports    "What the command that fills a mirror has last reported, and the records that it has skipped or changed."

@@ -55,6 +55,19 @@ impl Removed {
         REMOVED_RUNS <= self.runs()
     }
 
+    /// Whether these letters may be removed. Those that join its runs always may.
+    pub fn has_room_for(&self, letters: &[(Partition, Offset)]) -> bool {
+        if !self.is_full() {
+            return true;
+        }
+        let mut after = self.clone();
+        for (partition, offset) in letters {
+            let offsets = after.0.entry(*partition).or_default();
+            offsets.insert(offset.0..offset.0.saturating_add(1));
+        }
+        after.runs() <= self.runs()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -160,6 +173,11 @@ mod tests {
         let (mut group, runs) = (Group::default(), REMOVED_RUNS as u64);
         remove(&mut group, 0, (0..runs).map(|run| 2 * run));
         assert!(removed_letters(&group, TOPIC).is_full());
+        let has_room = |at| removed_letters(&group, TOPIC).has_room_for(&[(P0, Offset(at))]);
+        assert_eq!(
+            [1, 2 * runs - 1, 2 * runs].map(has_room),
+            [true, true, false]
+        );
         remove(&mut group, 0, [1]);
         assert!(!removed_letters(&group, TOPIC).is_full());
     }

@@ -51,8 +51,8 @@ pub use endings::uncopied::{Extent, Uncopied, UncopiedLetters};
 pub use fair::{Deliveries, Fairness, KeyBacklog, KeyLimit, KeyRate};
 pub use filters::stretches::{Demand, Restart, Stretch, pass_excluded};
 pub use jobs::{
-    FoundJobs, JobStatus, JobTimes, Lapse, Loss, Marks, Note, Phase, Rejection, RetriedAs, Snooze,
-    TokenCheck, shorten_stack,
+    Census, FoundJobs, JobStatus, JobTimes, Lapse, LogSpan, Loss, Marks, Note, Phase, Promotion,
+    Rejection, RetriedAs, Snooze, TokenCheck, shorten_stack,
 };
 pub use keys::salt::key_hint;
 pub use parked::{Claim, KeyHistory, ParkingBudget};

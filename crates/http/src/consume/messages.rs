@@ -31,7 +31,7 @@ use pilgrimage_render::Decoded;
 use pilgrimage_render::json_out::{Layout, put, put_stored};
 
 /// Most dead letters of one request.
-const LETTERS: usize = 1_000;
+pub(crate) const LETTERS: usize = 1_000;
 
 /// The message of the path.
 #[derive(IntoParams)]
@@ -279,34 +279,46 @@ pub(crate) async fn redrive_letters(
     caller: Caller,
     Json(chosen): Json<ChosenLetters>,
 ) -> Result<axum::Json<Redriven>, ApiError> {
+    Ok(axum::Json(Redriven {
+        redriven: redrive_chosen(&app, consumer, &caller, &letters(&chosen)?).await?,
+        more: false,
+        until: None,
+    }))
+}
+
+/// Redrives these letters if the caller may, and returns how many were sent.
+pub(crate) async fn redrive_chosen(
+    app: &AdmittedApp,
+    consumer: Consumer,
+    caller: &Caller,
+    chosen: &[(Partition, Offset)],
+) -> Result<usize, ApiError> {
     let subscription = match &consumer {
         Consumer::Queue(_) => None,
         Consumer::Subscription(name) => Some(name.clone()),
     };
-    let (messages, topics) = consumer.open(&app, &caller, Purpose::ChangeLetters).await?;
+    let (messages, topics) = consumer.open(app, caller, Purpose::ChangeLetters).await?;
     for topic in &topics {
         let topic = Resource::Topic(topic.clone());
         caller.require(Operation::Write, topic).await?;
     }
-    let chosen = letters(&chosen)?;
+    if chosen.is_empty() {
+        return Ok(0);
+    }
     if let Some(name) = &subscription {
-        app.subscriptions.settle_chosen(name, &chosen).await?;
+        app.subscriptions.settle_chosen(name, chosen).await?;
     }
     // A producer to the dead-letter topic can forge a letter that names any topic.
     let is_own = |topic: &TopicName| topics.contains(topic);
     let permit = Authenticated::redrive_permit(caller.user(), is_own);
-    match messages.redrive_where(&chosen, &permit).await {
+    match messages.redrive_where(chosen, &permit).await {
         Err(MessageError::Queue(GroupError::Topic(TopicError::NotFound(topic))))
             if !is_own(&topic) =>
         {
             let detail = format!("a dead letter names topic {topic}, which is not consumed here");
             Err(ApiError::new(Code::Conflict, detail))
         }
-        redriven => Ok(axum::Json(Redriven {
-            redriven: redriven?,
-            more: false,
-            until: None,
-        })),
+        redriven => Ok(redriven?),
     }
 }
 

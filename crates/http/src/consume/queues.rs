@@ -283,6 +283,12 @@ pub(super) async fn details(app: &AdmittedApp, name: &GroupName) -> Result<v1::Q
     };
     let (latest_per_key, warning) = app.queues.queue_details(name).await?;
     let controls = app.queues.controls(name).await?;
+    let letters = (
+        name,
+        settings.dead_letter.clone(),
+        &described.partitions[..],
+    );
+    let mut pending = app.dead_letters.pending_counts(vec![letters]).await;
     Ok(v1::Queue {
         queue: name.to_string(),
         settings: QueueSettings {
@@ -297,6 +303,7 @@ pub(super) async fn details(app: &AdmittedApp, name: &GroupName) -> Result<v1::Q
             keep_unfinished: settings.keep_unfinished,
         },
         counts: total,
+        pending_dead_letters: pending.pop().flatten(),
         ready_by_priority: ready_by_priority(app, name, &described.partitions, &controls.urgent),
         partitions,
         latest_per_key,
@@ -364,7 +371,8 @@ pub(crate) async fn list_queues(
     let features = &app.features;
     let list = |page| async move { features.consumers.queues(&page).await };
     let listed = visible(&caller, page, list, |queue| &queue.name).await;
-    let paused = app.queues.paused().await;
+    let (paused, (letter_topics, has_all)) =
+        tokio::join!(app.queues.paused(), app.queues.letter_topics());
     let last = listed.all.last().filter(|_| listed.more);
     let next_page_token = last.map(|last| last.name.to_string());
     let (queues, missing) = known(listed)?;
@@ -374,12 +382,23 @@ pub(crate) async fn list_queues(
         described = stream::iter(each).buffered(DETAILS_AT_ONCE).collect().await;
     }
     let mut described = described.into_iter();
-    let queues = queues.into_iter().map(|queue| QueueSummary {
-        details: described.next().and_then(Result::ok).map(Box::new),
-        queue: queue.name.to_string(),
-        counts: counts_of(&queue),
-        paused: paused.all.binary_search(&queue.name).is_ok(),
+    let letters = queues.iter().map(|it| {
+        let topic = letter_topics.get(&it.name).cloned();
+        (&it.name, topic, &it.partitions[..])
     });
+    let letters = Vec::from_iter(letters);
+    let pending = app.dead_letters.pending_counts(letters).await;
+    let queues = queues
+        .into_iter()
+        .zip(pending)
+        .map(|(queue, pending)| QueueSummary {
+            pending_dead_letters: pending
+                .filter(|_| has_all || letter_topics.contains_key(&queue.name)),
+            details: described.next().and_then(Result::ok).map(Box::new),
+            queue: queue.name.to_string(),
+            counts: counts_of(&queue),
+            paused: paused.all.binary_search(&queue.name).is_ok(),
+        });
     Ok(axum::Json(QueueList {
         queues: queues.collect(),
         missing: missing.or_else(|| paused.missing.as_ref().map(ToString::to_string)),

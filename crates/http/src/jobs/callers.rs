@@ -1,4 +1,4 @@
-//! Reads, waits for, cancels and retries jobs.
+//! Reads, waits for, cancels and retries jobs, and runs them now.
 
 use axum::extract::Request;
 use axum::response::Response;
@@ -275,4 +275,28 @@ pub(crate) async fn retry_job(
     let new = room.run(retrying).await?;
     drop(room);
     describe(&budget, &caller, &new, false).await
+}
+
+/// Ends the delay or the backoff of a job, and returns it. In any other state, it stays as it is.
+///
+/// The job keeps its id, and the queue's limits and the order of its key still apply. It needs the rights of reading the job.
+#[utoipa::path(post, path = "/v1/queues/{group}/jobs/{id}/run", tag = "Jobs",
+    params(("group" = String, Path, description = "Name of the queue"), JobPath),
+    responses(
+        (status = 200, body = Job),
+        (status = 404, description = "There is no such job or queue", body = Problem, content_type = "application/problem+json"),
+        (status = 409, description = "The queue needs the job's key, and has not come to it yet", body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(crate) async fn run_job(
+    app: AdmittedApp,
+    Group(queue): Group,
+    JobPath { id }: JobPath,
+    caller: Caller,
+    budget: ResponseBudget,
+) -> Result<Response, ApiError> {
+    require_job(&caller, &queue, &id).await?;
+    let following = app.jobs.follow(&queue, id, false, caller.shared_user());
+    let mut job = budget.take(0).await?.run(following).await?;
+    job.run_now().await?;
+    describe(&budget, &caller, &job, false).await
 }

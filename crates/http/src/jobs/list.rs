@@ -1,7 +1,8 @@
-//! Lists the jobs of a queue.
+//! Lists and counts the jobs of a queue.
 
 use axum::http::Uri;
 use axum::response::Response;
+use bytes::Bytes;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -14,8 +15,8 @@ use crate::consume::messages::page_start;
 use crate::consume::queues::{ROOM, defaults};
 use crate::error::ApiError;
 use crate::extract::{Group, Params, cut, page_limit};
-use pilgrimage_api::v1::{JobFilter, JobList, Problem};
-use pilgrimage_broker::jobs::{JobError, JobQuery, results_topic};
+use pilgrimage_api::v1::{JobCounts, JobFilter, JobList, LetterState, Problem};
+use pilgrimage_broker::jobs::{FailureQuery, JobError, JobQuery, results_topic};
 use pilgrimage_core::record::task_name;
 use pilgrimage_core::types::Code;
 
@@ -35,6 +36,35 @@ pub(crate) struct JobListParams {
     key: Option<String>,
     /// Only the jobs of this task. It has no index, so a rare one may take many pages.
     task: Option<String>,
+    /// Only the dead jobs whose letters are in this state, the latest death first. They are read from their letters, so
+    /// their records may be deleted. It needs `read` only on the dead-letter topic.
+    #[param(inline, nullable = false)]
+    letters: Option<LetterState>,
+    /// With `letters`, only the jobs with this error. Its numbers, and each `#`, match any number.
+    error: Option<String>,
+}
+
+/// Which jobs to count.
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct JobCountParams {
+    /// Only the jobs with this key. Any bytes, percent-encoded.
+    key: Option<String>,
+    /// Only the jobs of this task.
+    task: Option<String>,
+}
+
+pub(super) fn checked_task(task: Option<String>) -> Result<Option<String>, ApiError> {
+    if let Some(task) = &task {
+        task_name(task).map_err(|error| ApiError::invalid(format!("{:?}: {error}", cut(task))))?;
+    }
+    Ok(task)
+}
+
+/// The bytes of the parameter `key`, which need not be text.
+pub(super) fn key_of(uri: &Uri, text: Option<String>) -> Option<Bytes> {
+    text.map(|text| query::bytes(uri, "key").unwrap_or_else(|| text.into()))
 }
 
 fn states(text: &str) -> Result<Vec<JobFilter>, ApiError> {
@@ -70,14 +100,23 @@ pub(crate) async fn list_jobs(
     caller: Caller,
     budget: ResponseBudget,
 ) -> Result<Response, ApiError> {
-    let is_search = params.state.is_some() || params.key.is_some() || params.task.is_some();
-    if let Some(task) = &params.task {
-        task_name(task).map_err(|error| ApiError::invalid(format!("{:?}: {error}", cut(task))))?;
-    }
+    let (key, task) = (key_of(&uri, params.key), checked_task(params.task)?);
+    let is_search =
+        params.state.is_some() || key.is_some() || task.is_some() || params.letters.is_some();
     let (states, limit) = (
         states(params.state.as_deref().unwrap_or("all"))?,
         page_limit(params.limit)?,
     );
+    if params.letters.is_none() && params.error.is_some() {
+        return Err(ApiError::invalid(
+            "error needs letters=pending or letters=handled",
+        ));
+    }
+    if params.letters.is_some() && !matches!(states[..], [JobFilter::All | JobFilter::Dead]) {
+        return Err(ApiError::invalid(
+            "only dead jobs have letters, so state must be dead",
+        ));
+    }
     let from = params.page_token.as_deref().filter(|_| !is_search);
     let from = from
         .map(|it| page_start(it).ok_or(JobError::InvalidPage))
@@ -87,20 +126,32 @@ pub(crate) async fn list_jobs(
         settings => settings?,
     };
     let topics = Vec::from_iter(app.queues.with_priorities(&queue, settings.topics.clone()));
+    let letter_topic = Vec::from_iter(settings.dead_letter.clone());
     match is_search {
+        _ if params.letters.is_some() => caller.require_reads(letter_topic).await?,
         true => caller.require_jobs(topics, results_topic(&queue)?).await?,
         false => caller.require_reads(topics).await?,
     }
     let sees_errors = sees_errors(&caller, settings.dead_letter.as_ref());
     let mut room = budget.take(ROOM).await?;
-    let page = if is_search {
+    let page_token = params.page_token.filter(|it| !it.is_empty());
+    let page = if let Some(letters) = params.letters {
+        let query = FailureQuery {
+            letters,
+            key,
+            task,
+            error: params.error,
+            token: page_token,
+            limit,
+        };
+        room.run(app.jobs.list_failures(&queue, &settings, query))
+            .await?
+    } else if is_search {
         let query = JobQuery {
             states,
-            key: params
-                .key
-                .map(|text| query::bytes(&uri, "key").unwrap_or_else(|| text.into())),
-            task: params.task,
-            page_token: params.page_token.filter(|it| !it.is_empty()),
+            key,
+            task,
+            page_token,
             limit,
             sees_errors,
         };
@@ -110,4 +161,31 @@ pub(crate) async fn list_jobs(
             .await?
     };
     respond(&budget, room, &page)
+}
+
+/// Counts the jobs that the list of each state has.
+///
+/// With `task`, only the newest 10,000 records are searched, and with `key` the newest 1,000 of that key. `at_least`
+/// says if there are more. It needs `read` on the queue's topics.
+#[utoipa::path(get, path = "/v1/queues/{group}/job-counts", tag = "Jobs",
+    params(("group" = String, Path, description = "Name of the queue"), JobCountParams),
+    responses(
+        (status = 200, body = JobCounts),
+    ))]
+pub(crate) async fn count_jobs(
+    app: AdmittedApp,
+    Group(queue): Group,
+    Params(params): Params<JobCountParams>,
+    uri: Uri,
+    caller: Caller,
+    budget: ResponseBudget,
+) -> Result<axum::Json<JobCounts>, ApiError> {
+    let (key, task) = (key_of(&uri, params.key), checked_task(params.task)?);
+    let settings = app.queues.queue_settings(&queue).await?;
+    let topics = Vec::from_iter(app.queues.with_priorities(&queue, settings.topics.clone()));
+    caller.require_reads(topics).await?;
+    let counting = app
+        .jobs
+        .count(&queue, &settings, task.as_deref(), key.as_ref());
+    Ok(axum::Json(budget.take(ROOM).await?.run(counting).await?))
 }

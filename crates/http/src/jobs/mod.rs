@@ -4,6 +4,7 @@ pub(super) mod callers;
 pub(super) mod children;
 mod endings;
 mod events;
+pub(super) mod failures;
 pub(super) mod list;
 pub(super) mod submit;
 mod terms;

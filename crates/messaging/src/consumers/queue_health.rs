@@ -1,6 +1,7 @@
 //! Samples a queue for the health monitor.
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -85,7 +86,7 @@ impl Consumers {
         if unserved.is_empty() {
             return;
         }
-        let topics = self.queues.letter_topics().await;
+        let topics = BTreeSet::from_iter(self.queues.letter_topics().await.0.into_values());
         for (partitions, metrics) in &mut unserved {
             Arc::make_mut(metrics).has_only_letters =
                 partitions.iter().all(|at| topics.contains(&at.topic));
@@ -138,7 +139,10 @@ impl Consumers {
             }
             let is_waiting = counts.in_flight == 0 && counts.waiting != 0;
             if queue.subscription().is_none() {
-                let (due, totals) = self.queues.demand(queue, partitions).await?;
+                let (mut due, totals) = self.queues.demand(queue, partitions).await?;
+                lane.has_consumer = due.demand.has_worker;
+                // The metric of a missing worker pages, and some workers poll rarely.
+                due.demand.has_worker |= due.demand.expects_worker;
                 let report = self.queues.report(queue, &due).await;
                 match report.held_by {
                     Some(Holdup::Paused) => sample.states.push(HealthState::Paused),
@@ -154,7 +158,6 @@ impl Consumers {
                     }
                     _ => {}
                 }
-                lane.has_consumer = due.demand.has_worker;
                 let report = (!is_partial).then_some(report);
                 metrics = Some(QueueMetrics {
                     report,

@@ -12,6 +12,7 @@ use super::{DeadLetters, MayWrite};
 use crate::coordinators::coordinator_request;
 use crate::coordinators::error::Denial;
 use crate::queues::message_error::MessageError;
+use crate::queues::record_cursor::RecordCursor;
 use crate::{FetchError, GroupError};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::telemetry::{QUEUE_DISCARDED, QUEUE_REDRIVEN};
@@ -112,8 +113,9 @@ impl DeadLetters {
         let Chosen { topic, mut request } = self.choose(queue, letters).await?;
         let redrive = Redrive::new(self, queue, &topic, may_write).await?;
         let (mut sender, mut unread) = (Sender::new(&redrive, OnRefusal::Stop), None);
+        let mut reader = ChosenReader::new(self, queue, &topic);
         for &(partition, offset) in &request.letters {
-            match self.letter(queue, &topic, partition, offset).await {
+            match reader.letter(partition, offset).await {
                 Ok(letter) => sender.add(partition, letter).await,
                 Err(error) => unread = Some(error),
             }
@@ -194,8 +196,9 @@ impl DeadLetters {
         let mut handled = self.handled(queue, id).await?;
         let (mut open, mut starts) = (Vec::new(), BTreeMap::new());
         let mut partitions: BTreeSet<Partition> = handled.redriven.keys().copied().collect();
+        let mut reader = ChosenReader::new(self, queue, &topic);
         for (partition, offset) in BTreeSet::from_iter(letters.iter().copied()) {
-            self.letter(queue, &topic, partition, offset).await?;
+            reader.letter(partition, offset).await?;
             if !handled.contains(partition, offset) {
                 open.push((partition, offset));
                 partitions.insert(partition);
@@ -205,7 +208,7 @@ impl DeadLetters {
             starts.insert(partition, self.reader.bounds(&topic, partition).await?.0);
         }
         handled.removed.trim(&starts);
-        if handled.removed.is_full() && !open.is_empty() {
+        if !handled.removed.has_room_for(&open) {
             return Err(MessageError::Full(format!(
                 "{REMOVED_RUNS} separate runs of dead letters are already redriven or discarded: trim topic {topic}"
             )));
@@ -218,26 +221,40 @@ impl DeadLetters {
         };
         Ok(Chosen { topic, request })
     }
+}
+
+/// Reads chosen letters in their order. Those that are near each other share a read.
+struct ChosenReader<'a> {
+    letters: &'a DeadLetters,
+    queue: &'a GroupName,
+    topic: &'a TopicName,
+    cursor: Option<(Partition, RecordCursor<'a>)>,
+}
+
+impl<'a> ChosenReader<'a> {
+    fn new(letters: &'a DeadLetters, queue: &'a GroupName, topic: &'a TopicName) -> Self {
+        Self {
+            letters,
+            queue,
+            topic,
+            cursor: None,
+        }
+    }
 
     async fn letter(
-        &self,
-        queue: &GroupName,
-        topic: &TopicName,
+        &mut self,
         partition: Partition,
         offset: Offset,
     ) -> Result<StoredRecord, MessageError> {
-        let read = self.reader.records_from(topic, partition, offset.into(), 1);
-        let records = match read.await {
-            Ok((records, _)) => records,
-            Err(
-                FetchError::Partition(_)
-                | FetchError::OutOfRange { .. }
-                | FetchError::Trimmed { .. },
-            ) => Vec::new(),
+        self.cursor.take_if(|it| it.0 != partition);
+        let (reader, topic) = (&self.letters.reader, self.topic);
+        let open = || (partition, RecordCursor::new(reader, topic, partition));
+        let record = match self.cursor.get_or_insert_with(open).1.get(offset).await {
+            Ok((record, _)) => record,
+            Err(FetchError::Partition(_) | FetchError::OutOfRange { .. }) => None,
             Err(error) => return Err(error.into()),
         };
-        let first = records.into_iter().next();
-        let letter = first.filter(|it| it.offset == offset && is_letter_of(queue, it));
+        let letter = record.filter(|it| is_letter_of(self.queue, it));
         letter.ok_or_else(|| {
             MessageError::NotFound(format!("there is no dead letter {partition}:{offset}"))
         })

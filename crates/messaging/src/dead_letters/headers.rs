@@ -50,7 +50,7 @@ pub(super) fn is_letter_of(queue: &GroupName, letter: &StoredRecord) -> bool {
 pub(crate) type Origin = (Partition, Offset, Timestamp);
 
 /// The queue that has given a letter up, and the topic and record of its message.
-pub(super) fn origin_of(letter: &Record) -> Option<(&str, &str, Origin)> {
+pub(crate) fn origin_of(letter: &Record) -> Option<(&str, &str, Origin)> {
     let [queue, topic, partition, offset, time, ..] =
         DEAD_LETTER_HEADERS.map(|name| header(letter, name));
     let origin = (

@@ -42,6 +42,26 @@ pub(crate) struct FoundLetter {
     pub(crate) is_handled: bool,
 }
 
+impl FoundLetter {
+    /// It counts as pending.
+    pub(crate) fn new(origin: Origin, partition: Partition, letter: &StoredRecord) -> Self {
+        let [.., deliveries, reason] =
+            DEAD_LETTER_HEADERS.map(|name| header(&letter.record, name).unwrap_or_default());
+        let cut =
+            |text: &str| text[..text.floor_char_boundary(limits::QUEUE_REASON_BYTES)].to_owned();
+        Self {
+            origin,
+            at: (partition, letter.offset),
+            deliveries: deliveries.parse().ok(),
+            reason: cut(reason),
+            lapse: header(&letter.record, LAPSE).map(cut),
+            stack: header(&letter.record, STACK).map(shorten_stack),
+            written: letter.timestamp,
+            is_handled: false,
+        }
+    }
+}
+
 /// How far a search goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Depth {
@@ -67,23 +87,8 @@ impl Search<'_> {
     fn describe(&self, partition: Partition, letter: &StoredRecord) -> Option<FoundLetter> {
         let (queue, topic, origin) = origin_of(&letter.record)?;
         let is_own = queue == self.queue.as_str() && topic == self.source.as_str();
-        if !is_own || !self.missing.contains(&origin) {
-            return None;
-        }
-        let [.., deliveries, reason] =
-            DEAD_LETTER_HEADERS.map(|name| header(&letter.record, name).unwrap_or_default());
-        let cut =
-            |text: &str| text[..text.floor_char_boundary(limits::QUEUE_REASON_BYTES)].to_owned();
-        Some(FoundLetter {
-            origin,
-            at: (partition, letter.offset),
-            deliveries: deliveries.parse().ok(),
-            reason: cut(reason),
-            lapse: header(&letter.record, LAPSE).map(cut),
-            stack: header(&letter.record, STACK).map(shorten_stack),
-            written: letter.timestamp,
-            is_handled: false,
-        })
+        (is_own && self.missing.contains(&origin))
+            .then(|| FoundLetter::new(origin, partition, letter))
     }
 
     /// Letters must come newest first.

@@ -55,6 +55,14 @@ pub enum JobError {
     InvalidEventId,
     #[error("page_token is not the next_page_token of this list, or its topic has left the queue")]
     InvalidPage,
+    #[error(
+        "the token is not from an earlier response about these dead letters, or their topic was recreated"
+    )]
+    InvalidLetterToken,
+    #[error(
+        "job {0} cannot run now, because it waits behind an earlier job of its key, or no worker has come to it yet"
+    )]
+    Unreached(JobId),
     #[error("job {0} is neither dead nor cancelled, so it cannot be retried")]
     NotRetryable(JobId),
     #[error("the queue no longer knows how job {0} ended, and the job has no dead letter")]
@@ -115,6 +123,7 @@ impl JobError {
             | Self::SpawnTooLarge(_)
             | Self::InvalidChild(..)
             | Self::InvalidEventId
+            | Self::InvalidLetterToken
             | Self::InvalidPage => Code::InvalidRequest,
             Self::NoQueueFor(..) => Code::GroupNotFound,
             Self::LockLost(_) => Code::LockLost,
@@ -131,6 +140,7 @@ impl JobError {
             | Self::OrderedPriorities(_)
             | Self::UnrelatedTopic(..)
             | Self::NotRetryable(_)
+            | Self::Unreached(_)
             | Self::CancelledSpawn(_)
             | Self::EndingForgotten(_)
             | Self::LetterHandled(_)

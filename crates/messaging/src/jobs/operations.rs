@@ -1,18 +1,18 @@
-//! What operators and callers do with jobs: list and cancel them.
+//! What operators and callers do with jobs: list and cancel them, and run them now.
 
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, sleep};
 
-use super::requests::{CancelJob, ListJobs, UniqueJob};
+use super::requests::{CancelJob, ListJobs, RunJobNow, UniqueJob};
 use super::{FollowedJob, JobError, Jobs, Origin, state};
 use crate::GroupError;
 use pilgrimage_api::v1::{Job, JobId, JobList};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::QUEUE_CANCELLED;
 use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, TopicName};
-use pilgrimage_engine::queue::{Cancellation, JobStatus, Position};
+use pilgrimage_engine::queue::{Cancellation, JobStatus, Position, Promotion};
 
 /// How long a cancellation waits for a transaction that is finishing its job, and how often it is retried.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -111,6 +111,31 @@ impl Jobs {
 }
 
 impl FollowedJob {
+    /// Ends the job's delay or backoff. In any other state, it stays as it is.
+    #[boxed]
+    pub async fn run_now(&mut self) -> Result<(), JobError> {
+        let jobs = self.jobs.clone();
+        let allowed = jobs.node.require(Capability::JobTools, "running a job now");
+        allowed.await.map_err(GroupError::from)?;
+        let Some(at) = self.at.filter(|_| self.summary().due.is_some()) else {
+            return Ok(());
+        };
+        let queue = self.queue.clone();
+        let reader = &jobs.queues.message_reader;
+        reader.apply_replacements(&queue, false).await?;
+        let promote = || {
+            jobs.coordinators
+                .request(&queue, RunJobNow(queue.clone(), at))
+        };
+        if promote().await? == Promotion::Unreached {
+            jobs.queues.read_ahead(&queue).await;
+            if promote().await? == Promotion::Unreached {
+                return Err(JobError::Unreached(self.id.clone()));
+            }
+        }
+        self.refresh().await
+    }
+
     /// Cancels the job, unless it has ended. Either way it has its final state afterwards.
     #[boxed]
     pub async fn cancel(&mut self) -> Result<(), JobError> {

@@ -13,8 +13,8 @@ use crate::queues::{begin_history, find, keep};
 use crate::transactions::Name;
 use pilgrimage_core::types::{GroupName, TopicName};
 use pilgrimage_engine::queue::{
-    Cancellation, FoundJobs, JobStatus, LockLost, Loss, Outcome, Phase, Position, Rejection,
-    Snooze, Status, Token, TokenCheck,
+    Cancellation, Census, FoundJobs, JobStatus, LockLost, LogSpan, Loss, Outcome, Phase, Position,
+    Promotion, Rejection, Snooze, Status, Token, TokenCheck,
 };
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -278,6 +278,37 @@ coordinator_request!(
         };
         Ok(queue.find_jobs(request.before, &request.phases, request.most, now, wall))
     }
+);
+
+/// Counts the jobs in these logs. From cluster level 10.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct CountJobs(pub(super) GroupName, pub(super) Vec<LogSpan>);
+
+coordinator_request!(
+    CountJobs,
+    "/queue/count-jobs",
+    Census,
+    |request, context| {
+        let (now, wall) = (context.now, context.wall);
+        Ok(find(context, &request.0)?.census(&request.1, now, wall))
+    }
+);
+
+/// Ends a job's delay. From cluster level 10.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct RunJobNow(pub(super) GroupName, pub(super) Position);
+
+coordinator_request!(
+    RunJobNow,
+    "/queue/run-job-now",
+    Promotion,
+    |request, context| {
+        let (now, wall) = (context.now, context.wall);
+        let (promotion, changes) = find(context, &request.0)?.run_now(request.1, now, wall)?;
+        keep(context, request.0, changes, false);
+        Ok(promotion)
+    },
+    confirmed
 );
 
 /// Moves the deadlines of deliveries to so many milliseconds from now.

@@ -78,6 +78,7 @@ pub(super) fn describe(
         stack: None,
         result_expired: false,
         retried_as: None,
+        letter: None,
         submitted_at: None,
         started_at: None,
         ended_at: None,

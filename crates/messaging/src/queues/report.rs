@@ -1,6 +1,6 @@
 //! Gathers the one report from which a queue's health, its description and its metrics derive.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -72,6 +72,11 @@ impl Queues {
         self.learn_keys_if(queue, |state| state.has_held_keys).await;
     }
 
+    /// The same for any queue.
+    pub(crate) async fn read_ahead(&self, queue: &GroupName) {
+        self.learn_keys_if(queue, |_| true).await;
+    }
+
     async fn learn_keys_if(&self, queue: &GroupName, is_needed: fn(&State) -> bool) {
         let reading = async {
             let state = self.message_reader.state(queue).await?;
@@ -87,11 +92,14 @@ impl Queues {
         }
     }
 
-    /// The topics that receive dead letters, as far as the coordinators respond.
-    pub(crate) async fn letter_topics(&self) -> BTreeSet<TopicName> {
+    /// The dead-letter topic of each queue that has one, as far as the coordinators respond, and whether all have.
+    #[boxed]
+    pub async fn letter_topics(&self) -> (BTreeMap<GroupName, TopicName>, bool) {
         let listing = self.coordinators.request_all(ListLetterTopics {});
-        let listed = timeout(LIST_TIMEOUT, listing).await.into_iter();
-        listed.flat_map(|it| it.all).map(|it| it.1).collect()
+        match timeout(LIST_TIMEOUT, listing).await {
+            Ok(listed) => (listed.all.into_iter().collect(), listed.missing.is_none()),
+            Err(_) => (BTreeMap::new(), false),
+        }
     }
 
     /// The due messages and the counters of a queue that was just described with these partitions.

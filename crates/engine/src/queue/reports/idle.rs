@@ -6,7 +6,7 @@ use crate::queue::{Moment, Queue};
 
 /// A consumer that has asked within this many milliseconds is still there.
 const POLLED_MS: u64 = 5_000;
-/// A report waits longer before it says that there is no worker, because that pages, and some workers poll rarely.
+/// A metric waits longer before it says that there is no worker, because that pages, and some workers poll rarely.
 const ABSENT_MS: u64 = 30_000;
 /// How long a refusal counts. A worker retries sooner.
 const REFUSED_MS: u64 = 10_000;

@@ -26,6 +26,7 @@ mod rebuild;
 mod replay;
 mod reports;
 mod router;
+mod run_now;
 mod runs;
 mod sim;
 mod starts;

@@ -16,16 +16,26 @@ fn cause(bed: &mut Bed, unseen: u64) -> Option<Holdup> {
 }
 
 #[test]
-fn a_worker_is_missed_after_half_a_minute_and_by_health_after_five_seconds() {
+fn a_worker_is_missed_after_five_seconds_and_expected_for_half_a_minute() {
     let mut bed = Bed::with(settings(), 0);
     bed.pass(1);
     assert_eq!(cause(&mut bed, 1), Some(Holdup::NoWorker));
     assert_eq!(bed.taken(1), []);
-    bed.pass(29_999);
-    assert_eq!(cause(&mut bed, 1), Some(Holdup::TooFewWorkers));
-    assert!(!due(&mut bed, 1).demand.has_worker);
+    bed.pass(4_999);
+    let report = due(&mut bed, 1).demand.report("q", None);
+    assert_eq!(
+        (report.held_by, report.detail.as_deref()),
+        (
+            Some(Holdup::TooFewWorkers),
+            Some("its workers are between two polls")
+        )
+    );
     bed.pass(1);
     assert_eq!(cause(&mut bed, 1), Some(Holdup::NoWorker));
+    bed.pass(24_999);
+    assert!(due(&mut bed, 1).demand.expects_worker);
+    bed.pass(1);
+    assert!(!due(&mut bed, 1).demand.expects_worker);
 }
 
 #[test]

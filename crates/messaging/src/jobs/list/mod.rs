@@ -3,6 +3,7 @@
 //! Nothing is stored for it: [`search`] goes back through each partition, [`merge`] chooses a page, and this module reads
 //! the chosen jobs in full.
 
+mod counts;
 mod merge;
 mod search;
 
@@ -50,10 +51,10 @@ impl JobQuery {
     }
 }
 
-struct SearchedTopic {
-    topic: Arc<Topic>,
+pub(super) struct SearchedTopic {
+    pub(super) topic: Arc<Topic>,
     /// The query's key, in the form that this topic stores.
-    key: Option<Bytes>,
+    pub(super) key: Option<Bytes>,
 }
 
 /// One request for a page.
@@ -84,6 +85,29 @@ pub(super) fn bytes_of(job: &Job) -> usize {
 }
 
 impl Jobs {
+    /// Those of a queue's topics that exist.
+    pub(super) async fn searched_topics(
+        &self,
+        queue: &GroupName,
+        settings: &Settings,
+        key: Option<&Bytes>,
+    ) -> Result<BTreeMap<TopicName, SearchedTopic>, JobError> {
+        let mut topics = BTreeMap::new();
+        for name in &self.queues.with_priorities(queue, settings.topics.clone()) {
+            let topic = self.node.known_topic(name).await;
+            let Some(topic) = topic.map_err(GroupError::from)? else {
+                continue;
+            };
+            let converted = match key {
+                Some(key) => self.enforcement.converted_key(&topic, key).await?,
+                None => None,
+            };
+            let key = converted.or(key.cloned());
+            topics.insert(name.clone(), SearchedTopic { topic, key });
+        }
+        Ok(topics)
+    }
+
     /// A page of the jobs of a queue with these settings, which need not exist yet.
     #[boxed]
     pub async fn search(
@@ -94,27 +118,13 @@ impl Jobs {
     ) -> Result<JobList, JobError> {
         // The list is still useful if it shows a job that a newer one is about to replace.
         let _ = (self.queues.message_reader.apply_replacements(queue, false)).await;
-        let (mut topics, mut shapes) = (BTreeMap::new(), Vec::new());
-        for name in &self.queues.with_priorities(queue, settings.topics.clone()) {
-            let Some(topic) = self
-                .node
-                .known_topic(name)
-                .await
-                .map_err(GroupError::from)?
-            else {
-                continue;
-            };
-            let key = match &query.key {
-                Some(key) => self
-                    .enforcement
-                    .converted_key(&topic, key)
-                    .await?
-                    .or(query.key.clone()),
-                None => None,
-            };
-            shapes.push((name.clone(), topic.partitions.len() as u32));
-            topics.insert(name.clone(), SearchedTopic { topic, key });
-        }
+        let topics = self
+            .searched_topics(queue, settings, query.key.as_ref())
+            .await?;
+        let shapes = topics.iter();
+        let shapes = Vec::from_iter(
+            shapes.map(|(name, it)| (name.clone(), it.topic.partitions.len() as u32)),
+        );
         let mut merge =
             Merge::new(&shapes, query.page_token.as_deref()).ok_or(JobError::InvalidPage)?;
         let listing = Listing {
