@@ -6,21 +6,22 @@ import { count } from "./format.js";
 import { groupId } from "./group_id.js";
 import { groupHref, isShown } from "./groups.js";
 import { loadHealth, statusOf } from "./health.js";
-import { reasonsOf, waitingCount, waitingIn } from "./letters.js";
-import { follow, queueHref } from "./queues.js";
+import { readFailures } from "./job_api.js";
+import { pendingLetters, queueHref } from "./queues.js";
+import { may } from "./session.js";
 import * as subscriptionApi from "./subscription_api.js";
 import { subscriptionHref } from "./subscription_forms.js";
 
 /**
  * @typedef {{ name: string, href: string, kind: string, lag: number }} Lag
- * @typedef {{ name: string, href: string, kind: string, reason?: string, count: number, text: string }} Letters
- * @typedef {{ queue: string, ready: number, in_flight: number, dead: number }} Queue
+ * @typedef {{ name: string, href: string, kind: string, reason?: string, pending_dead_letters?: number }} Letters
+ * @typedef {{ queue: string, ready: number, in_flight: number, dead: number, pending_dead_letters?: number }} Queue
  */
 
 const POLL_MS = 5000;
 const MAX_ROWS = 5;
-/** Dead-letter topics that are read: those of the queues with the most dead messages. */
-const MAX_QUEUES = 20;
+/** The newest letters among which a queue's most frequent reason is found. */
+const REASON_SAMPLE = 1000;
 
 /**
  * @param {string} title
@@ -61,21 +62,13 @@ export function backlogCards(signal) {
   const dead = listCard("Dead letters", [
     consumer,
     { label: "Top reason", align: "wrap", text: (/** @type {Letters} */ row) => row.reason ?? "–" },
-    { label: "Dead letters", align: "end", text: (/** @type {Letters} */ row) => row.text },
+    { label: "Dead letters", align: "end", text: pendingLetters },
   ]);
-  const followed = new Map();
 
-  /** @param {Queue[]} queues */
-  async function deadLetters(queues) {
-    /** @type {Letters[]} */
-    const rows = [];
-    for (const { queue: name } of queues.slice(0, MAX_QUEUES)) {
-      if (!followed.has(name)) followed.set(name, follow(name));
-      const { box } = await followed.get(name)(signal);
-      if (!box.unknown && waitingCount(box) === 0) continue;
-      rows.push({ name, href: queueHref(name), kind: "queue", reason: reasonsOf(box.waiting)[0]?.[0], count: waitingCount(box), text: waitingIn(box) });
-    }
-    return rows;
+  /** @param {Letters} row */
+  async function addReason(row) {
+    const { dead_letter: topic } = await api.queue(row.name, signal);
+    if (may("read", "topic", topic)) row.reason = (await readFailures(row.name, { limit: REASON_SAMPLE }, signal)).errors[0]?.error;
   }
 
   async function load() {
@@ -95,15 +88,14 @@ export function backlogCards(signal) {
       largest = behind[0]?.lag ?? 0;
       lags.update(behind, warning || (behind.length === 0 ? "No consumer group, queue or subscription has a lag." : ""));
 
-      const failing = /** @type {Queue[]} */ (queues).filter((queue) => queue.dead !== 0).sort((a, b) => b.dead - a.dead);
-      const rows = await deadLetters(failing);
-      for (const { name, counts } of subscriptions) {
-        // Only its readers can learn how many were redriven, and everyone should see the same.
-        if (counts?.dead) rows.push({ name, href: subscriptionHref(name), kind: "subscription", count: counts.dead, text: `${count(counts.dead)} in total` });
-      }
-      rows.sort((a, b) => b.count - a.count);
-      const partial = MAX_QUEUES < failing.length ? `Checked ${MAX_QUEUES} of ${count(failing.length)} queues with failed messages.` : "";
-      dead.update(rows, warning || partial || (rows.length === 0 ? "No queue or subscription has dead letters." : ""));
+      /** @type {Letters[]} */
+      const failing = [
+        ...queues.map((/** @type {Queue} */ one) => ({ ...one, name: one.queue, href: queueHref(one.queue), kind: "queue" })),
+        ...subscriptions.map((one) => ({ ...one, href: subscriptionHref(one.name), kind: "subscription" })),
+      ].filter((row) => row.pending_dead_letters !== 0).sort((a, b) => (b.pending_dead_letters ?? 0) - (a.pending_dead_letters ?? 0));
+      // The count stands without a reason.
+      await Promise.allSettled(failing.slice(0, MAX_ROWS).filter(({ kind }) => kind === "queue").map(addReason));
+      dead.update(failing, warning || (failing.length === 0 ? "No queue or subscription has dead letters." : ""));
     } catch (error) {
       if (signal.aborted) return;
       for (const card of [lags, dead]) card.update([], `Could not be loaded: ${/** @type {Error} */ (error).message}`);

@@ -30,7 +30,7 @@ const SHOWN = 100;
  */
 async function lettersOf(path, key, signal) {
   const { records, warning } = await deadLetters(path, { key, limit: SHOWN }, signal);
-  return { letters: records.map((record) => letterOf(record, new Map())), warning };
+  return { letters: records.map(letterOf), warning };
 }
 
 /**

@@ -4,10 +4,10 @@
 import { formDialog } from "./dialog.js";
 import { button, copyText, denied, failure, h, notice, poll, sentence, setText, stateDot, toast } from "./dom.js";
 import { count, span, time } from "./format.js";
-import { ID_FORMAT, cancelJob, decodeJob, followJob, hasEnded, isTemporary, parseId, readJob } from "./job_api.js";
+import { RETRY, RUN_NOW, actionDialog, mayApply } from "./job_actions.js";
+import { ID_FORMAT, changeJob, decodeJob, followJob, hasEnded, isTemporary, parseId, readJob } from "./job_api.js";
 import { childrenCard } from "./job_children.js";
-import { progressCard } from "./job_progress.js";
-import { mayRetry, retryDialog } from "./job_retry.js";
+import { progressBar, progressCard } from "./job_progress.js";
 import { expiryOf, jobKey, jobState, jobValue, toSeconds } from "./job_table.js";
 import { jobHref, mayOpenJobs, positionLink, traceHref } from "./links.js";
 import { queueHref } from "./queues.js";
@@ -50,6 +50,7 @@ function factsOf(queue, job, place) {
     ["Ended", ended !== undefined && time(ended)],
     ["Ran for", started !== undefined && ended !== undefined && duration(ended - started)],
     ["Attempt", job.attempt !== undefined && count(job.attempt)],
+    ["Progress", progressBar(job.progress)],
     ["Due", job.due !== undefined && toSeconds(time(job.due))],
     ["Expiry", expiry !== undefined && toSeconds(time(expiry))],
     ["Retried as", copy !== undefined && jobLink(queue, copy, "retried-as")],
@@ -86,12 +87,19 @@ const valueOr = (value, place, absent) => (value === undefined ? h("p", { class:
 export function job(root, signal, queue, id) {
   const state = stateDot(jobState);
   const cancel = button("Cancel job", { kind: "quiet-danger", hidden: true, onclick: confirm });
-  const open = (/** @type {Job} */ copy) => signal.aborted || location.assign(jobHref(queue, copy.id));
-  const retry = button("Retry", { icon: "refresh", kind: "primary", hidden: true, onclick: () => retryDialog(queue, shown?.successor ?? id, open) });
+  const open = (/** @type {Job | undefined} */ copy) => signal.aborted || location.assign(jobHref(queue, copy?.id ?? id));
+  /** The shown job, under the id of the one whose state it has. */
+  const target = () => ({ .../** @type {Job} */ (shown), id: shown?.successor ?? id });
+  const retry = button("Retry", { icon: "refresh", kind: "primary", hidden: true, onclick: () => actionDialog(RETRY, queue, [target()], open) });
+  const runNow = button("Run now", {
+    icon: "play",
+    hidden: true,
+    onclick: () => actionDialog(RUN_NOW, queue, [target()], read).addEventListener("close", () => runNow.hidden && heading.focus()),
+  });
   const heading = h("h1", { tabindex: "-1", class: "name" }, idParts(id));
   const errors = h("div", {}, notice("loading", "Loading the job"));
   const back = h("a", { class: "button plain", href: queueHref(queue) }, "Back to the queue");
-  const actions = h("div", { class: "row", hidden: true }, button("Copy id", { icon: "copy", onclick: () => copyText(id) }), retry, cancel);
+  const actions = h("div", { class: "row", hidden: true }, button("Copy id", { icon: "copy", onclick: () => copyText(id) }), retry, runNow, cancel);
   state.element.hidden = true;
   state.element.setAttribute("role", "status");
   root.append(
@@ -155,7 +163,8 @@ export function job(root, signal, queue, id) {
     lastError.hidden = now.last_error === undefined;
     setText(stack, now.stack ?? "");
     stack.hidden = now.stack === undefined;
-    retry.hidden = !mayRetry(queue, sourcePlace.topic, now);
+    retry.hidden = !mayApply(RETRY, queue, target());
+    runNow.hidden = !mayApply(RUN_NOW, queue, target());
     resultPart.hidden = now.state !== "done";
     cancel.hidden = hasEnded(now) || !may("alter", "group", queue);
     for (const part of [state.element, actions, body]) part.hidden = false;
@@ -174,7 +183,7 @@ export function job(root, signal, queue, id) {
       dismiss: "Keep job",
       kind: "danger",
       async submit() {
-        const ended = await cancelJob(queue, id);
+        const ended = await changeJob(queue, id, "cancel");
         show(ended);
         toast(ended.state === "cancelled" ? "Job cancelled." : `The job had already ended, as ${jobState(ended).text.toLowerCase()}.`);
       },

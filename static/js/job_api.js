@@ -1,6 +1,6 @@
 // The requests about a queue's jobs.
 
-import { ApiError, request } from "./api.js";
+import { ApiError, json, request } from "./api.js";
 import { poll } from "./dom.js";
 import { elements, members } from "./json.js";
 import { pathOf } from "./single_messages.js";
@@ -10,9 +10,11 @@ import { pathOf } from "./single_messages.js";
  *   id: string, state: string, key?: string, key_base64?: string, attempt?: number, due?: number, started_at?: number, ended_at?: number,
  *   input?: string, input_base64?: string, result?: string, result_error?: string, result_expired?: boolean, last_error?: string,
  *   stack?: string, retried_as?: string, task?: string, unique?: string, priority?: string, expires_at?: number,
- *   successor?: string, parent?: string, children?: Children,
- * }} Job `input` and `result` are JSON text, because parsing would round their numbers.
- * @typedef {{ limit: number, state?: string, key?: string, task?: string, page_token?: string }} PageQuery
+ *   successor?: string, parent?: string, children?: Children, progress?: any, letter?: { partition: number, offset: number }, isHandled?: boolean, letterTopic?: string,
+ * }} Job `input` and `result` are JSON text, because parsing would round their numbers. The page adds the last two for a `letter`.
+ * @typedef {{ key?: string, task?: string, error?: string, letters?: string }} Filter
+ * @typedef {Filter & { limit: number, state?: string, page_token?: string }} PageQuery
+ * @typedef {{ count: number, partial: boolean, errors: { error: string, count: number }[], until?: string }} Failures
  * @typedef {{ total: number, ended: number }} Children
  * @typedef {{ name: string, data: string, id?: string }} JobEvent
  */
@@ -51,11 +53,26 @@ export function decodeJob(text) {
 /** @type {(queue: string, id: string, signal: AbortSignal, query?: object) => Promise<Job>} */
 export const readJob = async (queue, id, signal, query) => decodeJob(await (await request("GET", jobPath(queue, id), { query, signal })).text());
 
-/** @type {(queue: string, id: string) => Promise<Job>} A job that has ended comes back as it is. */
-export const cancelJob = async (queue, id) => decodeJob(await (await request("POST", `${jobPath(queue, id)}/cancel`)).text());
+/** @type {(job: Job) => string} A job that has died again after a reset has two letters. */
+export const rowKey = ({ id, letter }) => `${id} ${letter?.partition}:${letter?.offset}`;
 
-/** @type {(queue: string, id: string) => Promise<Job>} Returns the new job. */
-export const retryJob = async (queue, id) => decodeJob(await (await request("POST", `${jobPath(queue, id)}/retry`)).text());
+/** @type {(queue: string, id: string, route: "cancel" | "retry" | "run") => Promise<Job>} A retry returns the new job. */
+export const changeJob = async (queue, id, route) => decodeJob(await (await request("POST", `${jobPath(queue, id)}/${route}`)).text());
+
+/** @type {(queue: string, jobs: Job[], route: "redrive" | "discard") => Promise<{ changed: number }>} */
+export async function changeLettersOf(queue, jobs, route) {
+  const { body } = await json("POST", `${pathOf("queues", queue)}/dead-letters/${route}`, { body: JSON.stringify({ letters: jobs.map(({ letter }) => letter) }) });
+  return { changed: body.redriven ?? body.discarded };
+}
+
+/** @type {(queue: string, query: Filter, signal: AbortSignal) => Promise<Record<string, number> & { at_least: string[] }>} */
+export const countJobs = async (queue, query, signal) => (await json("GET", `${pathOf("queues", queue)}/job-counts`, { query, signal })).body;
+
+/** @type {(queue: string, query: Filter & { limit?: number }, signal?: AbortSignal) => Promise<Failures>} */
+export const readFailures = async (queue, query, signal) => (await json("GET", `${pathOf("queues", queue)}/failures`, { query, signal })).body;
+
+/** @type {(queue: string, route: string, query: Filter & { until: string, limit: number }) => Promise<{ count: number, until?: string }>} One step of `retry` or `discard`. */
+export const handleFailures = async (queue, route, query) => (await json("POST", `${pathOf("queues", queue)}/failures/${route}`, { query })).body;
 
 /**
  * A page of jobs, and the token of the next.

@@ -15,6 +15,20 @@ function valueLine(raw) {
   return h("li", { class: isText && "text" }, VALUE_CHARACTERS < text.length ? `${text.slice(0, VALUE_CHARACTERS)}…` : text);
 }
 
+/**
+ * A bar for a value that tells a share: a number from 0 to 100, or an object with `percent`, or with `done` and `total`.
+ * @param {any} value
+ * @returns {HTMLElement | undefined}
+ */
+export function progressBar(value) {
+  const isFraction = [value?.done, value?.total].every(Number.isFinite);
+  const percent = isFraction ? (100 * value.done) / value.total : value?.percent ?? value;
+  if (!Number.isFinite(percent) || percent < 0 || 100 < percent) return undefined;
+  return h("span", { class: "progress job-bar" },
+    h("progress", { max: 100, value: percent, "aria-label": "Progress" }),
+    h("span", { class: "progress-text" }, isFraction ? `${count(value.done)} of ${count(value.total)}` : `${Math.floor(percent)} %`));
+}
+
 /** A card that takes a job's events. It scrolls along, unless its reader has scrolled up. */
 export function progressCard() {
   const heading = h("h2", {}, "Progress");

@@ -2,9 +2,10 @@
 
 import { button, h, painted, setText, stateDot, table } from "./dom.js";
 import { count, plural, shortTime } from "./format.js";
-import { parseId } from "./job_api.js";
-import { mayRetry } from "./job_retry.js";
-import { jobHref, keyLink, mayOpenJobs, positionLink } from "./links.js";
+import { RETRY, RUN_NOW, mayApply } from "./job_actions.js";
+import { parseId, rowKey } from "./job_api.js";
+import { progressBar } from "./job_progress.js";
+import { jobHref, keyLink, mayOpenJobs, positionLink, recordHref } from "./links.js";
 import { binaryKey, decode, preview } from "./record.js";
 import { messageState } from "./states.js";
 
@@ -65,9 +66,9 @@ export const childrenEnded = ({ total, ended }) => `${count(ended)} of ${plural(
 /** @type {(job: Job) => number | undefined} A job cannot expire after its first attempt has begun. */
 export const expiryOf = ({ state, expires_at: at }) => (["not_reached", "delayed", "expired"].includes(state) ? at : undefined);
 
-/** A state, and below it the attempt, the due time, the expiry and the children. */
+/** A state, and below it the attempt, the due time, the expiry, the children and the progress. */
 function stateCell() {
-  const [state, detail] = [stateDot(jobState), h("div", { class: "hint" })];
+  const [state, detail, progress] = [stateDot(jobState), h("div", { class: "hint" }), h("div", {})];
   /** @param {Row} row */
   function set(row) {
     const [{ attempt = 0, due, children }, expiry] = [row, expiryOf(row)];
@@ -77,13 +78,15 @@ function stateCell() {
       due !== undefined && `due ${moment(due)}`,
       expiry !== undefined && `${row.state === "expired" ? "at" : "expires"} ${moment(expiry)}`,
       children !== undefined && childrenEnded(children),
+      row.letter !== undefined && `at ${moment(row.ended_at)}`,
     ].filter(Boolean).join(", "));
+    progress.replaceChildren(progressBar(row.progress) ?? "");
   }
-  return { element: h("div", {}, state.element, detail), set };
+  return { element: h("div", {}, state.element, detail, progress), set };
 }
 
 /**
- * A job's position, and below it its priority, its unique name and the jobs that it leads to.
+ * A job's position, and below it its priority, its unique name, the jobs that it leads to and its letter.
  * @param {string} queue
  * @param {boolean} linksParent
  */
@@ -98,7 +101,9 @@ function jobCell(queue, linksParent) {
       row.priority !== undefined && h("span", {}, `${row.priority} priority`),
       row.unique !== undefined && h("span", { class: "unique", title: `Unique name: ${row.unique}` }, `unique: ${row.unique}`),
       linksParent && link("Parent", row.parent),
-      link("Successor", row.successor));
+      link("Successor", row.successor),
+      // It outlasts the job's record.
+      row.letter !== undefined && h("a", { href: recordHref({ ...row.letter, topic: row.letterTopic ?? "", offset: String(row.letter.offset) }), "aria-label": `Dead letter of ${row.id}` }, "Dead letter"));
     if (element.firstChild === null) element.append(positionLink(row, mayOpen ? jobHref(queue, row.id) : undefined), details);
     else if (!details.isEqualNode(element.lastChild)) element.lastChild.replaceWith(details);
   }
@@ -112,56 +117,51 @@ const taskName = (task, choose) => (choose
 
 /**
  * @param {string} queue
- * @param {string} caption
- * @param {object[]} columns
- * @param {{ chooseTask?: (task: string) => void, linksParent?: boolean }} [options]
- * @returns {{ element: HTMLElement, update: (jobs: Job[]) => void }}
+ * @param {{ chooseTask?: (task: string) => void, linksParent?: boolean }} options
  */
-function jobTable(queue, caption, columns, { chooseTask, linksParent = true } = {}) {
-  const list = table(caption, [
-    { label: "Job", align: "main", paint: painted(() => jobCell(queue, linksParent)) },
-    // The style sheet hides this column while no row has a task.
-    { label: "Task", align: "task-column", node: (/** @type {Row} */ { task }) => task && taskName(task, chooseTask) },
-    { label: "Key", node: (/** @type {Row} */ row) => jobKey(row, row.topic) },
-    ...columns,
-  ], (/** @type {Row} */ row) => row.id);
+const nameColumns = (queue, { chooseTask, linksParent = true }) => [
+  { label: "Job", align: "main", paint: painted(() => jobCell(queue, linksParent)) },
+  // The style sheet hides this column while no row has a task.
+  { label: "Task", align: "task-column", node: (/** @type {Row} */ { task }) => task && taskName(task, chooseTask) },
+  { label: "Key", node: (/** @type {Row} */ row) => jobKey(row, row.topic) },
+  { label: "State", align: "wrap", paint: painted(stateCell) },
+];
+
+const VALUE_COLUMNS = [textColumn("Input", (row) => line(jobValue(row.input, row.input_base64))), textColumn("Result or error", outcomeOf)];
+
+/** @type {(caption: string, columns: object[]) => { element: HTMLElement, update: (jobs: Job[]) => void }} */
+function jobTable(caption, columns) {
+  const list = table(caption, columns, rowKey);
   return { element: list.element, update: (jobs) => list.update(jobs.map((job) => ({ ...job, ...parseId(job.id) }))) };
 }
 
-const STATE_COLUMN = { label: "State", align: "wrap", paint: painted(stateCell) };
-const VALUE_COLUMNS = [textColumn("Input", (row) => line(jobValue(row.input, row.input_base64))), textColumn("Result or error", outcomeOf)];
-
 /** The table of one job's children. */
 export const childrenTable = (/** @type {string} */ queue) =>
-  jobTable(queue, "Children, in the order of their spawn", [STATE_COLUMN, ...VALUE_COLUMNS], { linksParent: false });
-
-/** The table of the list without filters, which has no inputs or results. */
-export const basicTable = (/** @type {string} */ queue) => jobTable(queue, "Running and retrying jobs", [
-  { label: "State", paint: painted(() => stateDot(jobState)) },
-  { label: "Attempt", align: "end", text: (/** @type {Row} */ { attempt = 0 }) => count(attempt) },
-  { label: "Due", text: (/** @type {Row} */ { due }) => moment(due) },
-  textColumn("Last error", outcomeOf),
-]);
+  jobTable("Children, in the order of their spawn", [...nameColumns(queue, { linksParent: false }), ...VALUE_COLUMNS]);
 
 /**
- * The table of a list by state, task or key.
+ * The table of a queue's page.
  * @param {string} queue
- * @param {(id: string) => void} retry
- * @param {(task: string) => void} chooseTask
+ * @param {object} controls
+ * @param {() => { element: HTMLElement, set: (job: Job) => void }} controls.checkbox
+ * @param {(action: import("./job_actions.js").Action, jobs: Job[]) => void} controls.apply
+ * @param {(task: string) => void} controls.chooseTask
  */
-export function filteredTable(queue, retry, chooseTask) {
+export function listTable(queue, { checkbox, apply, chooseTask }) {
   /** @type {(cell: HTMLElement, row: Row) => void} */
   function paintAction(cell, row) {
-    const action = row.retried_as === undefined
-      ? mayRetry(queue, row.topic, row) && button("Retry", { "aria-label": `Retry ${row.id}`, onclick: () => retry(row.id) })
-      : h("a", { href: jobHref(queue, row.retried_as), "aria-label": `Retried as ${row.retried_as}` }, "Retried");
-    if (!action) cell.replaceChildren();
-    else if (!action.isEqualNode(cell.firstChild)) cell.replaceChildren(action);
+    const action = [RETRY, RUN_NOW].find((one) => mayApply(one, queue, row));
+    const control = action === undefined
+      ? row.retried_as !== undefined && h("a", { href: jobHref(queue, row.retried_as), "aria-label": `Retried as ${row.retried_as}` }, "Retried")
+      : button(action.label, { "aria-label": `${action.label} ${row.id}`, onclick: () => apply(action, [row]) });
+    if (!control) cell.replaceChildren();
+    else if (!control.isEqualNode(cell.firstChild)) cell.replaceChildren(control);
   }
-  return jobTable(queue, "Jobs, newest first", [
-    STATE_COLUMN,
+  return jobTable("Jobs", [
+    { label: "Select", align: "select-column", paint: painted(checkbox) },
+    ...nameColumns(queue, { chooseTask }),
     { label: "Submitted", align: "wrap", text: (/** @type {Row} */ row) => moment(row.timestamp) },
     ...VALUE_COLUMNS,
     { label: "Actions", align: "end", paint: paintAction },
-  ], { chooseTask });
+  ]);
 }

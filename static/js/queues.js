@@ -8,7 +8,7 @@ import { button, command, field, h, notice, toast } from "./dom.js";
 import { FAIRNESS_FIELDS, QUEUE_LIMIT_FIELDS, fairnessFacts, queueLimitFacts } from "./fairness.js";
 import { count, exactSpan, plural, spanText } from "./format.js";
 import { healthFindings } from "./health.js";
-import { letterBox, reasonsOf, sampleOf, waitingCount, waitingIn } from "./letters.js";
+import { mayReadLetters } from "./job_filters.js";
 import { editDialog } from "./preview.js";
 import { curl, mayAny } from "./session.js";
 import { facts, readCount, readNames, settingsForm } from "./settings.js";
@@ -17,21 +17,15 @@ import { UNFINISHED } from "./states.js";
 /** Where the page of a queue is. */
 export const queueHref = (name) => `#/queues/${encodeURIComponent(name)}`;
 
-/** Follows a queue and its dead letters. */
-export function follow(name) {
-  const look = letterBox();
-  return async (signal) => {
-    const queue = await api.queue(name, signal);
-    return { queue, box: await look(queue, signal) };
-  };
-}
+/** @type {(consumer: { pending_dead_letters?: number }) => string} The dead letters that are neither redriven nor discarded. */
+export const pendingLetters = ({ pending_dead_letters: pending }) => (pending === undefined ? "?" : count(pending));
 
-/** The node's findings about a queue, with what its report, its description and its dead letters add. */
-export function queueFindings({ queue, box }, health, report) {
+/** The node's findings about a queue, with what its report and its description add. */
+export function queueFindings(queue, health, report) {
   const found = healthFindings(health).map((one) => {
     if (one.state !== "dead_letters") return one;
-    if (box.denied) return { ...one, hint: `reading them and their reasons needs the read permission on topic ${queue.dead_letter}` };
-    return box.waiting.length === 0 ? one : { ...one, hint: `the most frequent reason${sampleOf(box)} is “${reasonsOf(box.waiting)[0][0]}”; ${one.hint}`, letters: true };
+    return mayReadLetters(queue) ? { ...one, hint: undefined, link: ["Show the dead jobs", `${queueHref(queue.queue)}?jobs=dead`] }
+      : { ...one, hint: `reading them and their reasons needs the read permission on topic ${queue.dead_letter}` };
   });
   if (queue.warning) found.push({ severity: "warning", text: queue.warning });
   if (queue.dead_letter_error) found.push({ severity: "warning", text: `${plural(queue.dying, "dead letter")} cannot be copied: ${queue.dead_letter_error}` });
@@ -44,10 +38,10 @@ export function queueFindings({ queue, box }, health, report) {
 }
 
 /** What a queue is doing: a state for colours, and words. */
-export function queueStateOf(found) {
-  if (found.queue.paused) return { state: "degraded", text: "Paused" };
-  if (found.queue.warning) return { state: "degraded", text: "Full" };
-  const { ready, in_flight: taken, delayed } = found.queue.counts;
+export function queueStateOf(queue) {
+  if (queue.paused) return { state: "degraded", text: "Paused" };
+  if (queue.warning) return { state: "degraded", text: "Full" };
+  const { ready, in_flight: taken, delayed } = queue.counts;
   if (taken !== 0) return { state: "ready", text: "Processing" };
   if (ready !== 0) return { state: "unknown", text: "Messages waiting" };
   return { state: "ready", text: delayed === 0 ? "Empty" : "Only delayed messages" };
@@ -118,8 +112,7 @@ function createDialog() {
 
 /** Fills the page with the list of queues. */
 export function queues(root, signal) {
-  const followed = new Map();
-  const number = (of) => ({ found }) => (found ? count(of(found.queue.counts)) : "–");
+  const number = (of) => ({ found }) => (found ? count(of(found.counts)) : "–");
   const create = () => button("Create queue", { icon: "plus", kind: "primary", onclick: createDialog });
   directory(root, signal, {
     title: "Queues",
@@ -129,14 +122,11 @@ export function queues(root, signal) {
       const { queues, missing } = await api.queues(signal);
       return { names: queues.map(({ queue }) => queue), summaries: new Map(queues.map((one) => [one.queue, one])), missing };
     },
-    describe(name) {
-      if (!followed.has(name)) followed.set(name, follow(name));
-      return followed.get(name)(signal);
-    },
+    describe: (name) => api.queue(name, signal),
     stateOf: queueStateOf,
     columns: [
       ...UNFINISHED.map(({ field: state, label }) => ({ label, align: "end", sort: ({ summary }) => summary[state], text: number((counts) => counts[state]) })),
-      { label: "Dead letters", align: "end", sort: ({ found, summary }) => (found ? waitingCount(found.box) : summary.dead), text: ({ found }) => (found ? waitingIn(found.box) : "–") },
+      { label: "Dead letters", align: "end", sort: ({ summary }) => summary.pending_dead_letters, text: ({ summary }) => pendingLetters(summary) },
     ],
     actions: mayAny("create", "group") ? [create()] : [],
     nothing: notice("empty", "No queues yet", "A queue delivers each message of its topics until a consumer acknowledges it. Create one here, or by acquiring a message:",

@@ -8,8 +8,9 @@ import { button, denied, failure, h, notice, setText, tile, toast } from "./dom.
 import { findingsList } from "./findings.js";
 import { amount, compact, count, shortTime } from "./format.js";
 import { healthFindings } from "./health.js";
-import { letterList, letterOf, redriveDialog, waitingIn } from "./letters.js";
+import { letterList, letterOf, redriveDialog } from "./letters.js";
 import { deletionDialog } from "./preview.js";
+import { pendingLetters } from "./queues.js";
 import { may, user } from "./session.js";
 import * as api from "./subscription_api.js";
 import { deadLetters, delayedCard, letterChooser, pathOf } from "./single_messages.js";
@@ -59,13 +60,14 @@ function lettersCard(name, signal, reload) {
 
   /** @param {Subscription} subscription */
   async function update(subscription) {
-    const { topics, redacted, counts } = subscription;
+    const { topics, redacted } = subscription;
+    setText(heading, `Dead letters (${pendingLetters(subscription)})`);
     const readable = topics.every((topic) => may("read", "topic", topic));
     sendBack.hidden = !readable || redacted || !topics.every((topic) => may("write", "topic", topic));
     if (!readable) {
       if (errors.firstChild !== notAllowed) errors.replaceChildren(notAllowed);
       list.element.hidden = true;
-      element.hidden = !counts?.dead;
+      element.hidden = subscription.pending_dead_letters === 0;
       return;
     }
     const now = performance.now();
@@ -76,11 +78,10 @@ function lettersCard(name, signal, reload) {
       const { records, isFull } = await deadLetters(pathOf("subscriptions", name), { limit: LETTERS_SHOWN }, signal);
       // A later read has started, perhaps after a redrive.
       if (readAt !== now) return;
-      const letters = records.map((record) => letterOf(record, new Map()));
+      const letters = records.map(letterOf);
       box = { waiting: letters, more: isFull };
       list.update({ letters });
       chooser.update({ topics: subscription.topics, letters, mayAlter: !subscription.redacted });
-      setText(heading, `Dead letters (${waitingIn(box)})`);
       errors.replaceChildren();
       element.hidden = list.element.hidden = records.length === 0;
     } catch (error) {

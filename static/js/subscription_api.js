@@ -1,6 +1,6 @@
 // The routes of push subscriptions.
 
-import { dryRun, json, listed } from "./api.js";
+import { adviseRotation, dryRun, json, listed } from "./api.js";
 
 /**
  * @typedef {{ timestamp: number, id: string, topic?: string, partition?: number, offset?: number, records: number,
@@ -10,7 +10,7 @@ import { dryRun, json, listed } from "./api.js";
  * @typedef {{ name: string, secret?: string, state: string, paused_reason?: string, topics: string[], url: string, filter: Filter, redacted: boolean,
  *   concurrency: number, rate_limit: number, key_ordered: boolean, timeout_ms: number, max_deliveries: number, backoff_ms: number,
  *   max_backoff_ms: number, header_count: number, batch: number, dead_letter: string, owner?: string, previous_secret_expires_at?: string,
- *   backlog?: number, counts?: { delayed: number, dead: number }, node?: string, delivered: number, failed: number, rate: number,
+ *   backlog?: number, counts?: { delayed: number, dead: number }, pending_dead_letters?: number, node?: string, delivered: number, failed: number, rate: number,
  *   latest_per_key?: boolean, stable_ids?: boolean, give_up_after_ms?: number, pause_after_ms?: number, warning?: string, last_error?: Attempt, recent_attempts?: Attempt[],
  *   fair?: boolean, key_concurrency?: number, key_rate?: string, event_types?: string[], event_type_from?: string }} Subscription
  */
@@ -51,4 +51,4 @@ export const resend = (name, { topic = "", partition, offset }) => send("POST", 
 export const attempts = async (name, query, signal) => (await json("GET", `${path(name)}/attempts`, { query, signal })).body;
 
 /** @type {(name: string, request: { overlap?: string, secret?: string }) => Promise<Subscription>} */
-export const rotateSecret = (name, wanted) => send("POST", `${path(name)}/rotate-secret`, wanted);
+export const rotateSecret = (name, wanted) => send("POST", `${path(name)}/rotate-secret`, wanted).catch(adviseRotation);

@@ -55,7 +55,7 @@ async fn check_all_pages(width: u32, height: u32, theme: &str) {
         check(&browser, width, page).await;
     }
 
-    site.visit(&browser, "queues/mails", ".jobs td button")
+    site.visit(&browser, "queues/mails?jobs=dead", ".job-list td .button")
         .await;
     check(&browser, width, "the list of jobs").await;
 

@@ -156,6 +156,26 @@ async fn a_group_says_what_holds_it_up_and_goes_on_after_a_preview() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn skipping_a_record_shows_a_new_preview_if_the_group_has_moved_on() {
+    let (node, browser) = (Node::start().await, Browser::start().await);
+    let api = Caller::anonymous(&node);
+    api.topic("t", &["a", "b", "c", "d"]).await;
+    let commit = async |offset: u64| {
+        let commit = json!({"commit": [{"topic": "t", "partition": 0, "offset": offset}]});
+        api.post("/v1/groups/g/commit", commit).await.success();
+    };
+    commit(0).await;
+    browser.open(&format!("{}/#/groups/g", node.url())).await;
+    browser.click("[aria-label^=Next]", None).await;
+    browser.click("dialog button", Some("Skip record")).await;
+    says(&browser, "dialog .loss", "This skips records").await;
+    commit(4).await;
+    browser.click("dialog button", Some("Set offsets")).await;
+    says(&browser, "dialog .loss", "This repeats records").await;
+    assert_eq!(committed(&node, "g").await, [Some(4)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_group_is_deleted_by_its_name_once_its_members_have_left() {
     let node = Node::start().await;
     let browser = Browser::start().await;
@@ -208,25 +228,22 @@ async fn dead_letters_tell_why_and_are_sent_back_after_a_preview() {
         "Warning: Queue emails has 2 dead letters",
     )
     .await;
-    says(
+    browser
+        .click(".finding a", Some("Show the dead jobs"))
+        .await;
+    shows(
         &browser,
-        ".finding-hint",
-        "The most frequent reason is “no such user”",
+        ".job-list .position",
+        &["emails/0:3", "emails/0:2"],
     )
     .await;
-    shows(&browser, ".letter-reason", &["no such user"; 2]).await;
-    shows(&browser, ".letter-from", &["emails/0:3", "emails/0:2"]).await;
-    browser.click(".letters .record-line", None).await;
-    browser.find(".record-open .value", Some("email 3")).await;
 
-    browser.click(".finding button", Some("Redrive")).await;
-    shows(&browser, "dialog td", &["emails", "no such user", "2"]).await;
+    browser.click(".job-bulk button", Some("Retry all")).await;
+    shows(&browser, "dialog td", &["no such user", "2"]).await;
     assert_eq!(records(&node, "emails").await.len(), 5);
     browser.click("dialog button[type=submit]", None).await;
-    browser
-        .find(".toast", Some("2 dead letters redriven."))
-        .await;
-    shows(&browser, ".letter-reason .badge", &["redriven"; 2]).await;
+    browser.find(".toast", Some("2 jobs retried.")).await;
+    tiles(&browser, &["Dead letters 0"]).await;
     let accept = json!({ "accept": take(&node, "emails", 1).await });
     post(&node, "queues/emails/acknowledge", accept).await;
     browser.find(".page-head .state", Some("Processing")).await;
@@ -263,38 +280,6 @@ async fn dead_letters_tell_why_and_are_sent_back_after_a_preview() {
     browser
         .find(".notice-title", Some("No consumer groups yet"))
         .await;
-    assert_eq!(browser.troubles().await, [""; 0]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn older_dead_letters_are_counted_and_redriven_once_the_newest_are_discarded() {
-    let (node, browser) = (Node::start().await, Browser::start().await);
-    put(&node, "emails", json!({})).await;
-    produce(&node, "emails", json!(vec![json!({"value": 1}); 150])).await;
-    let taken = take(&node, "emails", 150).await.into_iter().enumerate();
-    let reject = |(n, token)| json!({"token": token, "reason": format!("no user {n}")});
-    let verdicts = json!({"reject": Value::from_iter(taken.map(reject))});
-    post(&node, "queues/emails/acknowledge", verdicts).await;
-    let page = format!("{}/#/queues/emails", node.url());
-    browser.open(&page).await;
-    tiles(&browser, &["Dead letters 100+"]).await;
-    shows(&browser, "td[data-label=Reason]", &["no user #"]).await;
-
-    wait_until("all letters", || async {
-        let queue = node.client().queue(&name("emails")).await.unwrap();
-        queue.counts.dead == 150
-    })
-    .await;
-    let newest = (50..150).map(|n| json!({"partition": 0, "offset": n}));
-    let chosen = json!({"letters": Value::from_iter(newest)});
-    post(&node, "queues/emails/dead-letters/discard", chosen).await;
-    browser.reopen().await;
-    tiles(&browser, &["Dead letters 50"]).await;
-
-    browser.click(".card-head button", Some("Redrive")).await;
-    browser.click("dialog button[type=submit]", None).await;
-    says(&browser, ".toast", "50 dead letters redriven.").await;
-    tiles(&browser, &["Waiting 50", "Dead letters 0"]).await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }
 
@@ -370,7 +355,10 @@ async fn the_pages_of_groups_and_queues_fit_a_narrow_phone_and_run_nothing_they_
     settle(&node, &queue, &[], &taken, HOSTILE).await;
 
     browser.resize(320, 640).await;
-    let (group, queue) = (format!("groups/{group}"), format!("queues/{queue}"));
+    let (group, queue) = (
+        format!("groups/{group}"),
+        format!("queues/{queue}?jobs=dead"),
+    );
     for (hash, ready, open) in [
         ("groups", "td a", ""),
         (&group, "td[data-label=Assignment]", ""),
@@ -390,9 +378,9 @@ async fn the_pages_of_groups_and_queues_fit_a_narrow_phone_and_run_nothing_they_
             ".page-head .quiet-danger",
         ),
         ("queues", "td a", ".page-head .primary"),
-        (&queue, ".letter-reason", ".letters .record-toggle"),
-        (&queue, ".letter-reason", ".finding button"),
-        (&queue, ".letter-reason", ".card .card-head button"),
+        (&queue, ".job-errors td", ".job-list td .button"),
+        (&queue, ".job-errors td", ".job-bulk .button"),
+        (&queue, ".job-errors td", ".card .card-head button"),
     ] {
         browser.open("about:blank").await;
         browser.open(&format!("{}/#/{hash}", node.url())).await;
@@ -416,6 +404,6 @@ async fn the_pages_of_groups_and_queues_fit_a_narrow_phone_and_run_nothing_they_
         let made = "return document.querySelectorAll('main img, dialog img').length";
         assert_eq!(browser.run(made).await, 0, "on #/{hash} with {open}");
     }
-    shows(&browser, ".letter-reason", &[HOSTILE]).await;
+    shows(&browser, ".job-errors td.main", &[HOSTILE]).await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }

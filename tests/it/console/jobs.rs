@@ -13,7 +13,7 @@ use crate::support::webdriver::Browser;
 
 const KEY: &str = "<img src=x onerror=alert(1)> &position=0:0#/";
 const STATE: &str = ".page-head .state";
-const CELLS: &str = ".jobs :is(.position, .key, .state, .job-text:not(:empty))";
+const CELLS: &str = ".job-list :is(.position, .key, .state, .job-text:not(:empty))";
 const PROGRESS: &str = ".progress-values li";
 
 /// The id of an acquired message's job.
@@ -24,9 +24,16 @@ pub(super) fn id_of(message: &Value) -> String {
     format!("{topic}:{partition}:{offset}:{timestamp}")
 }
 
-async fn post(api: &Caller, route: &str, body: Value) {
+pub(super) async fn post(api: &Caller, route: &str, body: Value) {
     let path = format!("/v1/queues/ai/{route}");
     api.post(&path, body).await.success();
+}
+
+/// Waits for tabs with these labels and counts.
+pub(super) async fn counts(browser: &Browser, tabs: &[&str]) {
+    for tab in tabs {
+        browser.find(".jobs .segment", Some(tab)).await;
+    }
 }
 
 async fn submit(api: &Caller, count: usize) {
@@ -34,7 +41,7 @@ async fn submit(api: &Caller, count: usize) {
     api.post("/v1/topics/ai/records", records).await.success();
 }
 
-async fn acquire(api: &Caller, count: usize) -> Vec<Value> {
+pub(super) async fn acquire(api: &Caller, count: usize) -> Vec<Value> {
     let mut taken = Vec::new();
     while taken.len() < count {
         let request = json!({"max": count - taken.len(), "wait": "30s", "lock": "1h"});
@@ -64,8 +71,15 @@ async fn a_job_is_followed_through_two_attempts_and_another_is_cancelled() {
     let taken = acquire(&api, 26).await;
     release(&api, &taken[0], "1h").await;
     report(&api, &taken[25], json!([PAYLOADS[1]])).await;
+    report(&api, &taken[1], json!([{"done": 3, "total": 12}])).await;
 
     browser.open(&format!("{}/#/queues/ai", node.url())).await;
+    counts(
+        &browser,
+        &["All 26", "Running 25", "Delayed 1", "Retrying 1"],
+    )
+    .await;
+    shows(&browser, ".job-list .job-bar", &["3 of 12"]).await;
     browser.click(".jobs button", Some("Next")).await;
     let cells = ["ai/0:0", KEY, "Retrying", "1", PAYLOADS[2]];
     shows(&browser, CELLS, &cells).await;
@@ -109,8 +123,10 @@ async fn a_job_is_followed_through_two_attempts_and_another_is_cancelled() {
 
     let id = id_of(&taken[1]);
     let pasted = format!(" \"{id}\",");
-    browser.type_into("[name=job-id]", &pasted).await;
-    browser.click(".job-opener button", None).await;
+    browser.type_into("[name=job-key]", &pasted).await;
+    browser.click(".jobs button", Some("Search")).await;
+    let share = "return document.querySelector('.job progress')?.value === 25";
+    browser.until(share).await;
     browser.click(".page-head button", Some("Cancel job")).await;
     browser.click("dialog button[type=submit]", None).await;
     shows(&browser, STATE, &["Cancelled"]).await;
@@ -120,6 +136,14 @@ async fn a_job_is_followed_through_two_attempts_and_another_is_cancelled() {
     browser.click(".job a.key", None).await;
     says(&browser, ".trace [role=status]", "Found ").await;
     shows(&browser, ".timeline > li:last-child .record-key", &[KEY]).await;
+
+    browser
+        .open(&format!("{}/#/queues/ai?jobs=delayed", node.url()))
+        .await;
+    browser.click(".job-list td button", Some("Run now")).await;
+    browser.click("dialog button[type=submit]", None).await;
+    counts(&browser, &["Waiting 1", "Delayed 0"]).await;
+    assert_eq!(id_of(&acquire(&api, 1).await[0]), id_of(&taken[0]));
     assert_eq!(browser.troubles().await, [""; 0]);
 }
 
@@ -156,10 +180,13 @@ async fn jobs_are_found_by_state_task_and_key_and_retried_and_their_texts_stay_t
         PAYLOADS[1],
     ];
     let cancelled = ["ai/0:2", "ann", "Cancelled", "0x ff 00"];
-    let choose = async |state| browser.click(".jobs .segment", Some(state)).await;
+    let choose = async |state| {
+        browser
+            .click(&format!(".segment[value={state}]"), None)
+            .await
+    };
     let url = format!("{}/#/queues/ai", node.url());
     browser.open(&url).await;
-    shows(&browser, ".letters .task", &["mail"]).await;
     shows(&browser, ".jobs .task-column", &["Task", "", "", "mail"]).await;
     browser.click(".jobs .task", Some("mail")).await;
     shows(&browser, CELLS, &dead).await;
@@ -172,23 +199,23 @@ async fn jobs_are_found_by_state_task_and_key_and_retried_and_their_texts_stay_t
         &[&cancelled[..], &done[..], &dead[..]].concat(),
     )
     .await;
-    choose("Cancelled").await;
+    choose("cancelled").await;
     shows(&browser, CELLS, &cancelled).await;
     shows(&browser, ".jobs .task-column", &[]).await;
     browser.click(".jobs td button", Some("Retry")).await;
     browser.click("dialog button[type=submit]", None).await;
     shows(&browser, ".jobs td :focus", &["Retried"]).await;
-    choose("Waiting").await;
+    choose("waiting").await;
     shows(&browser, CELLS, &["ai/0:3", "ann", "Waiting", "0x ff 00"]).await;
     browser.type_into("[name=job-key]", KEY).await;
-    browser.click(".jobs button", Some("Filter")).await;
+    browser.click(".jobs button", Some("Search")).await;
     shows(
         &browser,
         ".jobs > .hint",
         &["There are no waiting jobs with this key."],
     )
     .await;
-    choose("All").await;
+    choose("all").await;
     browser.reopen().await;
     shows(&browser, CELLS, &dead).await;
 
@@ -255,8 +282,7 @@ async fn a_user_is_offered_only_what_their_rights_allow() {
     browser.open(&url).await;
     log_in(&browser, "ann", password).await;
     says(&browser, ".jobs > .hint", "Last errors need the read").await;
-    shows(&browser, ".jobs button", &[]).await;
-    shows(&browser, ".jobs h2", &["Running and retrying jobs"]).await;
+    shows(&browser, ".jobs button", &["Running and retrying"]).await;
     // Without the right to read the results, the position leads to the record.
     browser.click(".jobs .position", None).await;
     browser.find("h2", Some("Partition 0, offset 0")).await;
@@ -341,7 +367,7 @@ async fn a_replaced_job_leads_to_its_successor_and_a_parent_lists_and_cancels_it
     submit_at(&api, "low", "late", late).await;
     submit_at(&api, "critical", "now", json!({})).await;
     browser.open(&url).await;
-    browser.click(".jobs .segment", Some("Expired")).await;
+    browser.click(".segment[value=expired]", None).await;
     shows(&browser, ".jobs .state", &["Expired"]).await;
     let details = ["low priority", "unique: late"];
     shows(&browser, ".job-details > *", &details).await;

@@ -100,6 +100,7 @@ async fn a_subscription_is_managed_in_the_console_and_its_records_stay_text() {
     press("Pause").await;
     says(&browser, ".page-head .state", "Paused for ").await;
     endpoint.respond_with(200);
+    says(&browser, "h2", "Dead letters (1)").await;
     press("Redrive").await;
     confirm("Redrive").await;
     shows(&browser, ".letter-reason", &[]).await;
@@ -112,8 +113,11 @@ async fn a_subscription_is_managed_in_the_console_and_its_records_stay_text() {
     browser.click("[name=attempts] [value=failed]", None).await;
     shows(&browser, ".attempts td.main", &[ERROR]).await;
     shows(&browser, ".attempts a.position", &["orders/0:0"]).await;
-    press("Send again").await;
-    confirm("Send again").await;
+    browser.click(".attempts td button", Some("Open")).await;
+    browser.find("dialog .facts dd", Some(ERROR)).await;
+    shows(&browser, "dialog pre.value", &[MARKUP]).await;
+    browser.click("dialog .card-head button", None).await;
+    browser.click("dialog[open] .primary", None).await;
     assert_eq!(endpoint.request(5).await.text(), MARKUP);
     browser
         .until("return !document.querySelector('dialog')")

@@ -203,7 +203,7 @@ async fn a_viewer_gets_the_warnings_of_an_admin_and_only_buttons_that_work() {
     let admin = &site.server.admin;
     site.log_in(&browser, "admin", ADMIN_PASSWORD).await;
     sees_the_warnings(&site, &browser).await;
-    browser.find(".finding button", Some("Redrive")).await;
+    browser.find(".finding a", Some("Show the dead jobs")).await;
     browser.click("#account > button", None).await;
     browser.click(".menu button", Some("Log out")).await;
     browser.find(".login", None).await;

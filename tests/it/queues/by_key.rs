@@ -52,60 +52,40 @@ async fn the_console_finds_a_letter_and_a_reminder_among_thousands() {
     fill(&api).await;
     let browser = Browser::start().await;
     browser.open(&format!("{}/#/queues/jobs", node.url())).await;
-    let sample = "Failure reasons among the newest 100 letters";
-    browser.find("h2", Some(sample)).await;
-    let search = async |key: &str| {
-        browser.find(".by-key input", None).await;
-        let clear = "document.querySelector('.by-key input').value = ''";
+    let search = async |tab: &str, key: &str| {
+        browser.click(&format!(".segment[value={tab}]"), None).await;
+        let clear = "document.querySelector('[name=job-key]').value = ''";
         browser.run(clear).await;
-        browser.type_into(".by-key input", key).await;
-        browser.click(".by-key button[type=submit]", None).await;
+        browser.type_into("[name=job-key]", key).await;
+        browser.click(".jobs button", Some("Search")).await;
     };
-    let finds_nothing = async |key: &str| {
-        let text = format!("No pending dead letter or delayed message has the key “{key}”.");
-        browser.find(".by-key [role=status]", Some(&text)).await;
-    };
-    let messages = ".by-key td[data-label=Message]";
-
-    search("dead-7").await;
-    shows(&browser, messages, &["jobs/0:7"]).await;
-    browser.click(".by-key td button", Some("Redrive")).await;
-    browser.click("dialog button[type=submit]", None).await;
-    finds_nothing("dead-7").await;
+    for (tab, key, position, action) in [
+        ("dead", "dead-7", "jobs/0:7", "Retry (1)"),
+        ("dead", "dead-8", "jobs/0:8", "Discard (1)"),
+        ("delayed", "due-2900", "jobs/0:5900", "Cancel (1)"),
+    ] {
+        search(tab, key).await;
+        shows(&browser, ".job-list .position", &[position]).await;
+        browser.click(".select-column input", None).await;
+        browser.click(".job-selection button", Some(action)).await;
+        browser.click("dialog button[type=submit]", None).await;
+        let none = format!("There are no {tab} jobs with this key.");
+        shows(&browser, ".jobs > .hint", &[&none]).await;
+    }
     let request = json!({"max": 10, "wait": "10s"});
     let again = api.post(&format!("{QUEUE}/acquire"), request).await;
     assert_eq!(again.each("messages", "key"), ["dead-7"]);
-
-    search("dead-8").await;
-    shows(&browser, messages, &["jobs/0:8"]).await;
-    browser.click(".by-key td button", Some("Discard")).await;
-    browser.click("dialog button[type=submit]", None).await;
-    finds_nothing("dead-8").await;
-
-    search("due-2900").await;
-    shows(&browser, messages, &["jobs/0:5900"]).await;
-    browser.click(".by-key td button", Some("Cancel")).await;
-    browser.click("dialog button[type=submit]", None).await;
-    finds_nothing("due-2900").await;
     assert_eq!(api.get(QUEUE).await.json()["exits"]["cancelled"], 1);
 
-    browser.click(".card-head button", Some("Redrive")).await;
-    let few = "document.querySelector('dialog input[name=max]').value = '2'";
-    browser.find("dialog input[name=max]", None).await;
-    browser.run(few).await;
-    browser.click("dialog button[type=submit]", None).await;
-    let remain = "Dead letters remain: redrive again, and discard those that cannot be sent.";
-    browser.find(".toast", Some(remain)).await;
-
+    // The list goes on past what a count reads.
     let others = json!(vec![json!({"value": 0}); 10_000]);
-    for _ in 0..10 {
+    for _ in 0..11 {
         let path = "/v1/topics/jobs.dead-letters/records";
         api.post(path, others.clone()).await.success();
     }
-    search("dead-9").await;
-    let cut = "Found 0 dead letters and 0 delayed messages. Only the newest 100,000 dead letters of each partition \
-        were searched: to find older ones, filter topic jobs.dead-letters by the key.";
-    browser.find(".by-key [role=status]", Some(cut)).await;
+    search("dead", "dead-9").await;
+    shows(&browser, ".job-list .position", &["jobs/0:9"]).await;
+    shows(&browser, ".segment[value=dead]", &["Dead 0+"]).await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }
 

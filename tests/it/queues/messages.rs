@@ -312,15 +312,24 @@ async fn the_command_lists_cancels_redrives_and_discards() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_console_cancels_a_message_and_discards_a_chosen_letter() {
-    let node = Node::start().await;
+async fn the_console_cancels_a_message_of_a_subscription_and_discards_its_letters() {
+    let (node, receiver) = (Node::start().await, Receiver::start(|_| status(422)));
     let api = Caller::anonymous(&node);
-    queue_with(&api, &["a", "b"]).await;
-    reject_all(&api, 2).await;
-    write(&api, "x", "1h").await;
-    write(&api, "y", "1h").await;
+    api.topic("jobs", &[]).await;
+    let settings =
+        json!({"topics": ["jobs"], "url": receiver.url, "key_ordered": true, "max_deliveries": 1});
+    api.put(HOOK, settings).await.expect(201);
+    for (value, delay) in [("a", "0s"), ("b", "0s"), ("x", "1h"), ("y", "1h")] {
+        write(&api, value, delay).await;
+    }
+    wait_until("two dead letters", || async {
+        api.get(HOOK).await.json()["pending_dead_letters"] == 2
+    })
+    .await;
     let browser = Browser::start().await;
-    browser.open(&format!("{}/#/queues/jobs", node.url())).await;
+    browser
+        .open(&format!("{}/#/subscriptions/hook", node.url()))
+        .await;
     browser
         .click("button[aria-label='Cancel jobs/0:3']", None)
         .await;
@@ -331,6 +340,14 @@ async fn the_console_cancels_a_message_and_discards_a_chosen_letter() {
     browser.click("dialog option[value=discard]", None).await;
     browser.click("dialog button[type=submit]", None).await;
     shows(&browser, ".letter-from", &["jobs/0:1"]).await;
-    assert_eq!(letters(&api, QUEUE).await, ["b"]);
+    assert_eq!(letters(&api, HOOK).await, ["b"]);
+
+    browser.type_into(".by-key input", "k").await;
+    browser.click(".by-key button[type=submit]", None).await;
+    let found = ".by-key td[data-label=Message]";
+    shows(&browser, found, &["jobs/0:1", "jobs/0:2"]).await;
+    browser.click(".by-key td button", Some("Discard")).await;
+    browser.click("dialog button[type=submit]", None).await;
+    shows(&browser, found, &["jobs/0:2"]).await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }
