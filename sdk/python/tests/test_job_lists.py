@@ -65,6 +65,12 @@ def test_a_dead_job_is_retried_once(client, name):
         jobs.retry(new.id)
 
 
+def test_a_delayed_job_is_run_now(client, name):
+    jobs = client.jobs(name)
+    id = jobs.submit("job", delay="1h")
+    assert (jobs.get(id).status, jobs.run_now(id).status) == ("delayed", "waiting")
+
+
 def test_a_stream_tells_of_a_start_and_a_retry(client, name):
     jobs, queue = client.jobs(name), client.queue(name)
     events = jobs.events(id := jobs.submit("job"), states=True)

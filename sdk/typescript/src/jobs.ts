@@ -211,6 +211,11 @@ export class Jobs {
     return jobInfo(await this.#transport.json<wire.Job>("POST", `${this.#pathOf(id)}/retry`), true);
   }
 
+  /** Ends the delay or the backoff of a job, and returns it. In any other state, it stays as it is. */
+  async runNow<Result = unknown, Progress = unknown>(id: string): Promise<JobInfo<Result, Progress>> {
+    return jobInfo(await this.#transport.json<wire.Job>("POST", `${this.#pathOf(id)}/run`));
+  }
+
   /** A page of the jobs in a `state`, with a `key` or of a `task`, newest first. It may be short although more follow, but only the last can be empty. */
   list(options: ListJobsOptions): Promise<JobPage>;
   /** The first `limit` running and retrying jobs (default: 100), without their progress. */

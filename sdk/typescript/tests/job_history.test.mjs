@@ -47,6 +47,12 @@ describe("lists, retries and the states of jobs", { concurrency: 4 }, () => {
     assert.equal((await collect(client.read("retried", { redriven: true }))).length, 2);
   });
 
+  test("a delayed job is run now", async () => {
+    const jobs = client.jobs("early");
+    const id = await jobs.submit(1, { delay: "1h" });
+    assert.deepEqual([(await jobs.get(id)).status, (await jobs.runNow(id)).status], ["delayed", "waiting"]);
+  });
+
   test("the events tell that a job has started, and until when it waits for a retry", async () => {
     const [jobs, queue] = [client.jobs("states"), client.queue("states")];
     const id = await jobs.submit(1);

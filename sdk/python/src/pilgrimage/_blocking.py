@@ -338,6 +338,10 @@ class JobCalls:
         """Submits a dead or cancelled job again, and returns the new job, also if the call is repeated. Raises `ConflictError` in other states."""
         return finish(self._twin.retry(id))
 
+    def run_now(self, id: str) -> Job:
+        """Ends the delay or the backoff of a job, and returns it. In any other state, it stays as it is."""
+        return finish(self._twin.run_now(id))
+
     def events_url(self, id: str, *, expires_in: Duration = 900, base_url: str | None = None) -> str:
         """A URL at which a page follows this job alone with `EventSource`. `base_url` is the cluster's address as browsers know it."""
         return finish(self._twin.events_url(id, expires_in=expires_in, base_url=base_url))

@@ -114,6 +114,10 @@ class AsyncJobCalls:
         """Submits a dead or cancelled job again, and returns the new job, also if the call is repeated. Raises `ConflictError` in other states."""
         return decode_job(await self._transport.json("POST", f"{job_route(self._route, id)}/retry"))
 
+    async def run_now(self, id: str) -> Job:
+        """Ends the delay or the backoff of a job, and returns it. In any other state, it stays as it is."""
+        return decode_job(await self._transport.json("POST", f"{job_route(self._route, id)}/run"))
+
     async def events_url(self, id: str, *, expires_in: Duration = 900, base_url: str | None = None) -> str:
         """A URL at which a page follows this job alone with `EventSource`. `base_url` is the cluster's address as browsers know it."""
         origin, query = None if base_url is None else checked_url(base_url), ""

@@ -248,6 +248,13 @@ class JobChildren(TypedDict):
     total: int
 
 
+class DeadLetterId(TypedDict):
+    """Where a dead letter is in the dead-letter topic."""
+
+    offset: int
+    partition: int
+
+
 Priority = Literal["critical", "high", "normal", "low"]
 
 
@@ -268,6 +275,7 @@ class Job(TypedDict):
     key: NotRequired[str | None]
     key_base64: NotRequired[str | None]
     last_error: NotRequired[str | None]
+    letter: NotRequired[DeadLetterId]
     parent: NotRequired[str | None]
     priority: NotRequired[Priority]
     progress: NotRequired[Any]
@@ -444,6 +452,7 @@ class Queue(QueueSettings):
     oldest_lock_ms: NotRequired[int | None]
     partitions: list[QueuePartition]
     paused: NotRequired[bool]
+    pending_dead_letters: NotRequired[int | None]
     provisional: NotRequired[bool]
     queue: str
     rate: NotRequired[str]
@@ -512,6 +521,7 @@ class Schedule(TypedDict):
     missed: MissedTimes
     name: str
     next_time: NotRequired[str | None]
+    next_times: NotRequired[list[str]]
     node: NotRequired[str | None]
     owner: NotRequired[str | None]
     record: NotRequired[NewRecord | None]
@@ -610,6 +620,7 @@ class Subscription(TypedDict):
     owner: NotRequired[str | None]
     pause_after_ms: NotRequired[int | None]
     paused_reason: NotRequired[str | None]
+    pending_dead_letters: NotRequired[int | None]
     previous_secret_expires_at: NotRequired[str | None]
     rate: NotRequired[float]
     rate_limit: int
@@ -668,13 +679,6 @@ class Topic(TypedDict):
     timestamp_type: TimestampType
     tombstone_retention_ms: NotRequired[int]
     unclean_election: NotRequired[UncleanElection]
-
-
-class DeadLetterId(TypedDict):
-    """Where a dead letter is in the dead-letter topic."""
-
-    offset: int
-    partition: int
 
 
 class ConsumerTrace(TypedDict):
