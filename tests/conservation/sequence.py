@@ -234,6 +234,8 @@ def generate(seed: int) -> list[Step]:
     insert(steps, FLOWS, None, Random(f"flows {seed}"))
     # Three nodes take long to restart, so most of their seeds have only the faults of the other steps.
     [it for it in steps if it.name == "run_flows"][-2].arguments["kills"] = nodes == 1 or seed % 3 == 0
+    tools = Random(f"job tools {seed}")
+    insert(steps, [("run_job_now", {}), ("retry_failures", {}), ("run_job_now", {})], tools.choice(QUEUES), tools)
     # Queues hold most compactions up, unless they are forced.
     for it in steps:
         if it.name == "compact":

@@ -7,7 +7,7 @@ from drivers.http import Http
 
 # Background work changes these. All other fields are compared, so that a new setting needs no entry.
 TOPIC_STATE = {"records", "bytes", "local_bytes", "remote_bytes", "unknown_partitions", "compaction"}
-QUEUE_STATE = {"counts", "partitions", "exits", "dying", "dead_letter_error", "oldest_lock_ms", "warning"}
+QUEUE_STATE = {"counts", "pending_dead_letters", "partitions", "exits", "dying", "dead_letter_error", "oldest_lock_ms", "warning"}
 SUBSCRIPTION_STATE = QUEUE_STATE | {"state", "paused_reason", "backlog", "node", "delivered", "failed", "rate", "last_error", "recent_attempts"}
 
 

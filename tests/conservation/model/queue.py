@@ -76,6 +76,8 @@ class Queue(Consumer):
         self.may_be_dead: set[Record] = set()
         # Until when each message that was released with a delay waits, and how many deliveries it has had.
         self.paused: dict[tuple[Record, Position | None], tuple[float, int]] = {}
+        # The records whose delay may have been ended on request.
+        self.run_early: set[Record] = set()
         # Whether the whole queue is paused. A subscription's pause is not modelled.
         self.is_paused = False
 
@@ -220,7 +222,7 @@ class Queue(Consumer):
 
     def check_due(self, record: Record, asked_at: float, now: float) -> None:
         # The retry of a job that was cancelled during its delay is due at once.
-        delay = 0 if self.name in record.redriven else record.delay
+        delay = 0 if self.name in record.redriven or record in self.run_early else record.delay
         require(record.sent_at + delay - DELAY_TOLERANCE < now, "a delayed message came early", self.name, record)
         if self.settings.get("latest_per_key") and record.key:
             # It was a message to an earlier queue of this name, and someone has asked for it again.

@@ -257,6 +257,26 @@ def cancel_job(world: World, queue: str, state: str, which: int) -> object:
     return record, ended
 
 
+@operation(0, queue=QUEUES)
+def run_job_now(world: World, queue: str) -> object:
+    """The job must then be delivered like any other, and not once more at its former time."""
+    model = checked_queue(world, queue)
+    world.await_markers()
+    record = write_http(world, topic=max(model.topics), count=1, keys=30, delay=1)
+    world.update_model()
+    if not isinstance(record, Record) or not has_job(world, record):
+        raise Skip
+    model.run_early.add(record)
+    try:
+        state = world.http.call("POST", f"{world.path(queue)}/{job_path(record)}/run")["state"]
+    except Refused as error:
+        if error.code != "conflict" and not (error.code == "record_not_found" and record.removable):
+            raise
+        return record, error.code
+    check_job(world, model, record)
+    return record, state
+
+
 @operation(0, queue=QUEUES, after_ms=[0, 3, 10, 30])
 def race_cancellation(world: World, queue: str, after_ms: int) -> object:
     """Cancels jobs while their results are being stored."""

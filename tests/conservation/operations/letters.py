@@ -59,8 +59,19 @@ def finish_move(world: World, queue: str) -> None:
         letters.may_be_moving = False
 
 
+def retry_in_steps(world: World, queue: str) -> dict[str, int]:
+    """Retries all pending failures, a few at a time."""
+    total, until = 0, ""
+    while True:
+        step = world.http.once("POST", f"{world.path(queue)}/failures/retry?limit=7{until}")
+        total += step["count"]
+        if "until" not in step:
+            return {"redriven": total}
+        until = f"&until={step['until']}"
+
+
 @operation(6, queue=OWNERS, which=[None, None, None, None, 0, 99])
-def redrive(world: World, queue: str, which: int | None = None) -> object:
+def redrive(world: World, queue: str, which: int | None = None, in_steps: bool = False) -> object:
     """Redrives one letter, or all."""
     model, letters = world.queue(queue), world.letters[queue]
     world.await_markers()
@@ -75,7 +86,7 @@ def redrive(world: World, queue: str, which: int | None = None) -> object:
     began = time.time()
     try:
         # It may have to wait for an open transaction, so it is not retried.
-        result = world.http.once("POST", f"{world.path(queue)}/{route}", body)
+        result = retry_in_steps(world, queue) if in_steps else world.http.once("POST", f"{world.path(queue)}/{route}", body)
     except (NotYet, Refused) as error:
         result = error
     # It must not have sent what a task has moved before or beside it.
@@ -99,7 +110,7 @@ def redrive(world: World, queue: str, which: int | None = None) -> object:
 
 
 @operation(0, queue=QUEUES, count=[20, 60])
-def redrive_many(world: World, queue: str, count: int) -> object:
+def redrive_many(world: World, queue: str, count: int, in_steps: bool = False) -> object:
     """Copies that are appended together must be exactly those that the response counts."""
     model = world.queue(queue)
     if world.transactions or not model.settings["dead_letter"]:
@@ -107,7 +118,7 @@ def redrive_many(world: World, queue: str, count: int) -> object:
     finish_move(world, queue)
     make_letters(world, queue, count)
     ends = {(topic, it["partition"]): it["high_watermark"] for topic in model.topics for it in world.http.partitions(topic)}
-    result = redrive(world, queue)
+    result = redrive(world, queue, in_steps=in_steps)
     if isinstance(result, dict) and not any(world.log(it).compacts or world.log(it).expires for it in model.topics):
         copies = [seen for (topic, partition), end in ends.items() for seen in world.http.read(topic, partition, start=end) if "redriven-for" in seen.headers]
         records = [world.log(it.topic).identify(it) for it in copies]
@@ -115,6 +126,11 @@ def redrive_many(world: World, queue: str, count: int) -> object:
         letters = Counter(record for it in world.letters[queue].stored.values() for record in it.records)
         require(not (surplus := Counter(records) - letters), "a redrive has made more copies than there are letters", queue, surplus)
     return result
+
+
+@operation(0, queue=QUEUES)
+def retry_failures(world: World, queue: str) -> object:
+    return redrive_many(world, queue, 20, in_steps=True)
 
 
 @operation(1, queue=OWNERS, which=PERCENTS)
