@@ -425,21 +425,6 @@ export async function controlQueue(name, action) {
   await request("POST", `${queuePath(name)}/${action}`);
 }
 
-/**
- * Redrives at most `max` dead letters in short requests, and yields how many so far.
- * @param {string} path The route of the queue or subscription.
- * @param {number} max
- */
-export async function* redrive(path, max) {
-  let total = 0;
-  for (let until = "now"; until; ) {
-    const { body } = await json("POST", `${path}/redrive`, { headers: { "Pilgrimage-Until": until }, body: JSON.stringify({ max: max - total }) });
-    total += body.redriven;
-    until = body.until;
-    yield total;
-  }
-}
-
 /** Sets offsets of a group, or of a queue; with `dry_run` it only says what would happen. */
 export async function resetOffsets({ kind, name, settings }, query) {
   const options = { query, body: JSON.stringify(settings), isRead: settings.dry_run };

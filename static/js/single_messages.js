@@ -20,8 +20,6 @@ const DELAYED_SHOWN = 25;
 /** A page may be empty although there are more, and each reads the log. */
 const PAGES = 4;
 const DELAYED_POLL_MS = 10_000;
-/** A list of dead letters of this size may have been cut short. */
-const LONG_LIST_BYTES = 1024 * 1024;
 
 export const pathOf = (/** @type {Kind} */ kind, /** @type {string} */ name) => `/v1/${kind}/${encodeURIComponent(name)}`;
 const idOf = (/** @type {Stored} */ { partition, offset }) => `${partition}:${offset}`;
@@ -32,7 +30,7 @@ const placeOf = (/** @type {Delayed} */ { topic, record }) => `${topic}/${idOf(r
  * @param {string} path The route of the queue or subscription.
  * @param {{ limit: number, key?: string }} query
  * @param {AbortSignal} signal
- * @returns {Promise<{ records: Stored[], isFull: boolean, warning: string | null }>} With `isFull`, there may be older ones.
+ * @returns {Promise<{ records: Stored[], warning: string | null }>}
  */
 export async function deadLetters(path, query, signal) {
   const response = await request("GET", `${path}/dead-letters`, { query, signal });
@@ -41,7 +39,7 @@ export async function deadLetters(path, query, signal) {
   const body = members(text);
   const topic = JSON.parse(body.get("topic") ?? "null");
   const records = elements(body.get("records") ?? "[]").map((/** @type {string} */ raw) => /** @type {any} */ ({ ...decode(raw), topic })).reverse();
-  return { records, isFull: records.length === query.limit || LONG_LIST_BYTES < text.length, warning: response.headers.get("Pilgrimage-Warning") };
+  return { records, warning: response.headers.get("Pilgrimage-Warning") };
 }
 
 /**

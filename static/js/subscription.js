@@ -8,8 +8,9 @@ import { button, denied, failure, h, notice, setText, tile, toast } from "./dom.
 import { findingsList } from "./findings.js";
 import { amount, compact, count, shortTime } from "./format.js";
 import { healthFindings } from "./health.js";
-import { letterList, letterOf, redriveDialog } from "./letters.js";
+import { letterList, letterOf } from "./letters.js";
 import { deletionDialog } from "./preview.js";
+import { redriveDialog } from "./redrive.js";
 import { pendingLetters } from "./queues.js";
 import { may, user } from "./session.js";
 import * as api from "./subscription_api.js";
@@ -51,12 +52,11 @@ function lettersCard(name, signal, reload) {
   const chooser = letterChooser("subscriptions", name, reload);
   const heading = h("h2", {}, "Dead letters");
   const errors = h("div", {});
-  const sendBack = button("Redrive", { icon: "refresh", onclick: () => redriveDialog("subscriptions", name, box, reload) });
+  const sendBack = button("Redrive", { icon: "refresh", onclick: () => redriveDialog(name, reload) });
   const notAllowed = denied("Reading them needs the read permission on the subscription's topics");
   const element = h("section", { class: "section", hidden: true },
     h("div", { class: "card-head wrap" }, heading, h("div", { class: "row" }, chooser.element, sendBack)), errors, list.element);
   let [dead, diedAt, readAt, changes] = [0, -Infinity, -Infinity, 0];
-  let box = { waiting: /** @type {ReturnType<typeof letterOf>[]} */ ([]), more: false };
 
   /** @param {Subscription} subscription */
   async function update(subscription) {
@@ -75,11 +75,10 @@ function lettersCard(name, signal, reload) {
     if (now - readAt < LETTERS_POLL_MS && diedAt + LETTER_DELAY_MS < readAt && changes === changeCount()) return;
     [readAt, changes] = [now, changeCount()];
     try {
-      const { records, isFull } = await deadLetters(pathOf("subscriptions", name), { limit: LETTERS_SHOWN }, signal);
+      const { records } = await deadLetters(pathOf("subscriptions", name), { limit: LETTERS_SHOWN }, signal);
       // A later read has started, perhaps after a redrive.
       if (readAt !== now) return;
       const letters = records.map(letterOf);
-      box = { waiting: letters, more: isFull };
       list.update({ letters });
       chooser.update({ topics: subscription.topics, letters, mayAlter: !subscription.redacted });
       errors.replaceChildren();

@@ -41,9 +41,6 @@ export const test = (name) => send("POST", `${path(name)}/test`);
 /** @type {(name: string) => Promise<Subscription>} */
 export const retry = (name) => send("POST", `${path(name)}/retry`);
 
-/** @type {(name: string, since: string) => Promise<Subscription>} */
-export const replay = (name, since) => send("POST", `${path(name)}/replay`, { since });
-
 /** @type {(name: string, of: Position) => Promise<Attempt>} Sends a record again. */
 export const resend = (name, { topic = "", partition, offset }) => send("POST", `${path(name)}/messages/${encodeURIComponent(topic)}/${partition}/${offset}/resend`);
 

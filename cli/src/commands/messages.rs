@@ -1,11 +1,12 @@
 //! The actions on single messages and dead letters that `queue` and `subscription` share.
 
 use clap::{Args, Subcommand};
-use pilgrimage::api::v1::{ConsumerKind, DelayedMessage, RedriveRequest};
+use pilgrimage::api::v1::{ConsumerKind, DelayedMessage, DryRunAction, RedriveRequest};
 use pilgrimage::client::{Client, ClientError, Messages};
 use pilgrimage::types::GroupName;
 use serde_json::json;
 
+use crate::commands::previews::Change;
 use crate::commands::{addresses, fairness};
 use crate::failure::Failure;
 use crate::input::address::{Address, Letter};
@@ -64,6 +65,9 @@ pub(crate) struct RedriveArgs {
         conflicts_with = "limit"
     )]
     letters: Vec<Letter>,
+    /// Only show how many it would redrive.
+    #[arg(long, conflicts_with_all = ["messages", "letters"])]
+    dry_run: bool,
 }
 
 fn open(client: &Client, kind: ConsumerKind, name: &GroupName) -> Messages {
@@ -127,12 +131,16 @@ pub(crate) async fn redrive(
     failure: impl Fn(ClientError) -> Failure,
     output: Output,
 ) -> Result<(), Failure> {
+    let request = RedriveRequest { max: args.limit };
+    if args.dry_run {
+        let change = Change::new(DryRunAction::Redrive, &output::word(&kind), &args.name);
+        return change.with(&request)?.print(client, output).await;
+    }
     let messages = open(client, kind, &args.name);
     let chosen = [args.messages, args.letters].concat();
     let letters = addresses::letters(client, kind, &args.name, chosen).await?;
     let summary = |count: usize| format!("{count} dead letters redriven");
     if letters.is_empty() {
-        let request = RedriveRequest { max: args.limit };
         let done = messages.redrive_pending(&request).await.map_err(failure)?;
         return output.one(&done, || summary(done.redriven));
     }

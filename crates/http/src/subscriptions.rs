@@ -413,7 +413,7 @@ pub(super) async fn subscription_dead_letters(
 ///
 /// Only this subscription delivers them again: other subscriptions, queues and groups skip them.
 #[utoipa::path(post, path = "/v1/subscriptions/{name}/redrive", tag = "Subscriptions",
-    params(("name" = String, Path, description = "Name of the subscription"), UntilHeader),
+    params(("name" = String, Path, description = "Name of the subscription"), UntilHeader, PreviewParams),
     request_body(content = RedriveRequest, description = "Optional"),
     responses(
         (status = 200, body = Redriven),
@@ -424,14 +424,18 @@ pub(super) async fn redrive_subscription(
     Name(name): Name,
     headers: HeaderMap,
     caller: Caller,
+    Params(params): Params<PreviewParams>,
     OptionalJson(request): OptionalJson<RedriveRequest>,
 ) -> Result<RedriveResponse, ApiError> {
-    let max = request.max.unwrap_or(REDRIVEN);
+    let (max, portion) = (request.max.unwrap_or(REDRIVEN), portion(&headers)?);
+    params
+        .check_redrive(&app, &caller, ("subscription", &name), (max, &portion))
+        .await?;
     let queue = app.subscriptions.subscription_queue(caller.user(), &name);
     let queue = queue.await?;
     let redriven = app
         .subscriptions
-        .redrive_subscription(caller.user(), &name, max, portion(&headers)?)
+        .redrive_subscription(caller.user(), &name, max, portion)
         .await?;
     Ok(redrive_response(&app, &queue, redriven).await)
 }

@@ -8,10 +8,10 @@ use crate::console::auth::log_in;
 use crate::console::autoscaler::fill;
 use crate::console::cluster::{says, shows};
 use crate::console::{produce, put, records};
-use crate::support::Node;
 use crate::support::caller::{Caller, Reply};
 use crate::support::server::{ADMIN_PASSWORD, Server};
 use crate::support::webdriver::Browser;
+use crate::support::{Node, wait_until};
 
 const SUBMIT: &str = "dialog [type=submit]";
 const CONSENT: &str = "dialog [name=consent]";
@@ -226,4 +226,36 @@ async fn a_change_of_rights_names_what_it_stops_even_if_that_is_newer_than_the_p
     browser.click(SUBMIT, None).await;
     shows(&browser, "dialog", &[]).await;
     assert_eq!(admin.get("/v1/users/ada").await.ok()["roles"], json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redrive_shows_the_count_of_all_letters_and_again_if_it_has_grown() {
+    let (node, browser) = (Node::start().await, Browser::start().await);
+    let (api, endpoint) = (Caller::anonymous(&node), Endpoint::start());
+    let hook = json!({"topics": ["t"], "url": endpoint.url, "max_deliveries": 1, "batch": 100});
+    endpoint.respond_with(400);
+    api.put("/v1/subscriptions/s", hook).await.success();
+    let pending = async || api.get("/v1/subscriptions/s").await.ok()["pending_dead_letters"].take();
+    let kill = async |count: usize, total: u64| {
+        produce(&node, "t", json!(vec![json!({"value": 1}); count])).await;
+        wait_until("the dead letters", || async { pending().await == total }).await;
+    };
+    kill(120, 120).await;
+    browser
+        .open(&format!("{}/#/subscriptions/s", node.url()))
+        .await;
+    browser.click("main button", Some("Redrive")).await;
+    previews(&browser, "(120 messages)").await;
+    kill(30, 150).await;
+    api.post("/v1/subscriptions/s/pause", json!({}))
+        .await
+        .success();
+    browser.click(SUBMIT, None).await;
+    previews(&browser, "(150 messages)").await;
+    assert_eq!(pending().await, 150);
+    fill(&browser, "max", "140").await;
+    previews(&browser, "(140 messages)").await;
+    browser.click(SUBMIT, None).await;
+    says(&browser, ".toast", "140 dead letters redriven").await;
+    assert_eq!(pending().await, 10);
 }

@@ -500,6 +500,7 @@ async fn the_dry_runs_of_operators_need_their_rights() {
         ("elect", "topic"),
         ("reassign", "topic"),
         ("bind", "topic"),
+        ("redrive", "queue"),
         ("abort", "transaction"),
         ("resume_retention", "cluster"),
         ("finalize", "cluster"),
@@ -507,4 +508,26 @@ async fn the_dry_runs_of_operators_need_their_rights() {
         let step = json!({"step": {"action": action, "kind": kind, "name": "t"}});
         viewer.post("/v1/dry-run", step).await.expect(403);
     }
+}
+
+#[tokio::test]
+async fn a_redrive_counts_its_letters_and_takes_no_more_than_its_preview_allows() {
+    let shell = Shell::start(&[]).await;
+    let api = Caller::anonymous(&shell.node);
+    api.topic("q", &["a", "b", "c"]).await;
+    let reject_one = async || {
+        let taken = api.post("/v1/queues/q/acquire", json!({"max": 1})).await;
+        let reject = json!({"reject": [{"token": taken.each("messages", "token")[0]}]});
+        api.post("/v1/queues/q/acknowledge", reject).await.success();
+    };
+    reject_one().await;
+    reject_one().await;
+    let two = dry_run(&api, "redrive queue q", Value::Null).await;
+    assert_eq!(losses(&two), json!([["delivers dead messages again", 2]]));
+    let tried = shell.line("queue redrive q --limit 1 --dry-run");
+    assert!(tried.text().contains("(1 message)"), "{}", tried.text());
+    reject_one().await;
+    let path = on_condition("/v1/queues/q/redrive", &two);
+    api.post(&path, json!({})).await.failed(409, "3 messages");
+    assert_eq!(api.post(&path, json!({"max": 2})).await.ok()["redriven"], 2);
 }

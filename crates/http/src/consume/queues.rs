@@ -767,25 +767,14 @@ pub(crate) fn portion(headers: &HeaderMap) -> Result<Portion, ApiError> {
     })
 }
 
-/// Sends dead letters back to their source topics, each once.
-///
-/// Only this queue delivers them again: other queues, subscriptions and groups skip them.
-#[utoipa::path(post, path = "/v1/queues/{group}/redrive", tag = "Queues",
-    params(("group" = String, Path, description = "Name of the queue"), UntilHeader),
-    request_body(content = RedriveRequest, description = "Optional"),
-    responses(
-        (status = 200, body = Redriven),
-    ))]
-pub(crate) async fn redrive(
-    app: AdmittedApp,
-    Group(queue): Group,
-    headers: HeaderMap,
-    caller: Caller,
-    OptionalJson(request): OptionalJson<RedriveRequest>,
-) -> Result<RedriveResponse, ApiError> {
-    let (max, portion) = (request.max.unwrap_or(REDRIVEN), portion(&headers)?);
-    let settings = app.queues.queue_settings(&queue).await?;
-    let topics = app.queues.with_priorities(&queue, settings.topics);
+/// The topics to which a queue's letters can go back, if the caller may read the letters and write to those.
+pub(crate) async fn redrive_targets(
+    app: &AdmittedApp,
+    caller: &Caller,
+    queue: &GroupName,
+) -> Result<BTreeSet<TopicName>, ApiError> {
+    let settings = app.queues.queue_settings(queue).await?;
+    let topics = app.queues.with_priorities(queue, settings.topics);
     if caller.user().is_some() {
         caller
             .require_reads(Vec::from_iter(settings.dead_letter))
@@ -796,6 +785,31 @@ pub(crate) async fn redrive(
                 .await?;
         }
     }
+    Ok(topics)
+}
+
+/// Sends dead letters back to their source topics, each once.
+///
+/// Only this queue delivers them again: other queues, subscriptions and groups skip them.
+#[utoipa::path(post, path = "/v1/queues/{group}/redrive", tag = "Queues",
+    params(("group" = String, Path, description = "Name of the queue"), UntilHeader, PreviewParams),
+    request_body(content = RedriveRequest, description = "Optional"),
+    responses(
+        (status = 200, body = Redriven),
+    ))]
+pub(crate) async fn redrive(
+    app: AdmittedApp,
+    Group(queue): Group,
+    headers: HeaderMap,
+    caller: Caller,
+    Params(params): Params<PreviewParams>,
+    OptionalJson(request): OptionalJson<RedriveRequest>,
+) -> Result<RedriveResponse, ApiError> {
+    let (max, portion) = (request.max.unwrap_or(REDRIVEN), portion(&headers)?);
+    let topics = redrive_targets(&app, &caller, &queue).await?;
+    params
+        .check_redrive(&app, &caller, ("queue", &queue), (max, &portion))
+        .await?;
     // No worker would get a copy in another topic, and a producer to the dead-letter topic can forge a letter.
     let may_write = |topic: &TopicName| topics.contains(topic);
     let permit = Authenticated::redrive_permit(caller.user(), may_write);

@@ -6,6 +6,7 @@ mod cluster;
 mod condition;
 mod delivery;
 mod positions;
+mod redrive;
 mod schemas;
 mod sources;
 mod topics;
@@ -107,7 +108,7 @@ impl<'a> Trial<'a> {
     fn run<'b>(&'b mut self, step: Step<'b>) -> Result<BoxFuture<'b, Tried>, ApiError> {
         use DryRunAction::{
             Abort, Bind, Compare, Delete, Drain, Elect, Finalize, Forecast, Put, Reassign, Recover,
-            Replace, Replay, Reset, ResumeRetention, Trim,
+            Redrive, Replace, Replay, Reset, ResumeRetention, Trim,
         };
         let Step { name, body, .. } = step;
         Ok(match (step.kind, step.action) {
@@ -136,6 +137,8 @@ impl<'a> Trial<'a> {
             ("acl", Delete) => self.delete_acl(name).boxed(),
             ("queue", Put) => self.put_queue(name, body).boxed(),
             ("queue", Delete) => self.delete_queue(name).boxed(),
+            ("queue", Redrive) => self.redrive_queue(name, body).boxed(),
+            ("subscription", Redrive) => self.redrive_subscription(name, body).boxed(),
             ("subscription", Put) => self.put_subscription(name, body).boxed(),
             ("subscription", Delete) => self.delete_subscription(name).boxed(),
             ("subscription", Compare) => self.compare_subscription(name, body).boxed(),
