@@ -2,22 +2,32 @@
 
 import { changeCount } from "./api.js";
 import { countJobs, readFailures } from "./job_api.js";
-import { mayListJobs, mayReadLetters } from "./job_filters.js";
+import { mayListJobs, mayReadLetters, tabsOf } from "./job_filters.js";
 
 /**
  * @typedef {import("./job_filters.js").Queue} Queue
  * @typedef {import("./job_filters.js").Tab} Tab
  * @typedef {import("./job_api.js").Failures} Failures
+ * @typedef {Record<string, import("./job_filters.js").Figure>} Figures By the id of their tab. One whose request has failed has no count.
+ * @typedef {{ task: string, key: string }} Scope
  */
 
 /** Handled letters pile up, and few people need their exact number. */
 const HANDLED_COUNTED = 1000;
 
+/** @type {(queue: Queue, scope: Scope, signal: AbortSignal) => Promise<Figures>} */
+export async function stateCounts(queue, { task, key }, signal) {
+  if (!mayListJobs(queue)) return {};
+  const counts = await countJobs(queue.queue, { task, key }, signal).catch(() => undefined);
+  const states = tabsOf(queue).flatMap(({ query }) => query.state ?? []);
+  return Object.fromEntries(states.map((state) => [state, { count: counts?.[state], isPartial: counts?.at_least.includes(state) }]));
+}
+
 /**
- * Returns a function that reads the figures for a filter. A figure whose request has failed has no count.
+ * Returns a function that counts the pending and the handled failures, and groups those of the shown tab.
  * @param {AbortSignal} signal
  */
-export function countReader(signal) {
+export function failureCounter(signal) {
   /** @type {Map<string, { version: string, failures: Failures }>} */
   const known = new Map();
 
@@ -31,22 +41,16 @@ export function countReader(signal) {
     return failures;
   }
 
-  /** @type {(queue: Queue, filter: { task: string, key: string }, shown: Tab) => Promise<{ figureOf: (tab: Tab) => import("./job_filters.js").Figure | undefined, errors?: Failures }>} */
-  return async (queue, { task, key }, shown) => {
-    const [isFiltered, hasLetters] = [task !== "" || key !== "", mayReadLetters(queue)];
-    const [states, pending, handled] = await Promise.all([
-      mayListJobs(queue) ? countJobs(queue.queue, { task, key }, signal).catch(() => undefined) : undefined,
-      hasLetters && (isFiltered || shown.query.letters === "pending") ? summary(queue, { letters: "pending", task, key }) : undefined,
-      hasLetters ? summary(queue, { letters: "handled", task, key, limit: HANDLED_COUNTED }) : undefined,
+  /** @type {(queue: Queue, scope: Scope, shown: Tab) => Promise<{ figures: Figures, errors?: Failures }>} */
+  return async (queue, { task, key }, { query: { letters = "" } }) => {
+    if (!mayReadLetters(queue)) return { figures: {} };
+    const isFiltered = task !== "" || key !== "";
+    const [pending, handled] = await Promise.all([
+      isFiltered || letters === "pending" ? summary(queue, { letters: "pending", task, key }) : undefined,
+      summary(queue, { letters: "handled", task, key, limit: HANDLED_COUNTED }),
     ]);
-    const failuresOf = (/** @type {Tab} */ { query }) => ({ pending, handled })[query.letters ?? ""];
-    /** @param {Tab} tab */
-    function figureOf(tab) {
-      const { state, letters } = tab.query;
-      if (state !== undefined) return { count: states?.[state], isPartial: states?.at_least.includes(state) };
-      if (letters === "pending" && !isFiltered) return { count: queue.pending_dead_letters };
-      return letters === undefined ? undefined : { count: failuresOf(tab)?.count, isPartial: failuresOf(tab)?.partial };
-    }
-    return { figureOf, errors: failuresOf(shown) };
+    const figure = (/** @type {Failures | undefined} */ failures) => ({ count: failures?.count, isPartial: failures?.partial });
+    const dead = isFiltered ? figure(pending) : { count: queue.pending_dead_letters };
+    return { figures: { dead, handled: figure(handled) }, errors: { pending, handled }[letters] };
   };
 }

@@ -26,7 +26,7 @@ export const mayListJobs = ({ queue, topics }) => topics.every((topic) => mayOpe
 export const mayReadLetters = ({ dead_letter: topic }) => topic !== undefined && may("read", "topic", topic);
 
 /** @type {(queue: Queue) => Tab[]} The lists that the user may read. Only the letters tell pending failures from handled ones. */
-function tabsOf(queue) {
+export function tabsOf(queue) {
   const failures = mayReadLetters(queue) ? [tab("Dead", { letters: "pending" }), tab("Handled", { letters: "handled" })] : null;
   if (!mayListJobs(queue)) return [...(mayReadTopics(queue) ? [tab("Running and retrying", {})] : []), ...failures ?? []];
   const states = (/** @type {string[]} */ ...labels) => labels.map((label) => tab(label));
@@ -100,15 +100,14 @@ export function jobFilters(name, changed) {
     return tabs.length !== 0;
   }
 
-  /** @param {(tab: Tab) => Figure | undefined} figureOf Nothing for a tab that has no count, or none yet. */
-  function showCounts(figureOf) {
-    tabs.forEach((one, index) => {
-      const figure = figureOf(one);
-      const text = figure?.count === undefined ? "?" : `${amount(figure.count)}${figure.isPartial ? "+" : ""}`;
-      const element = segments.children[index].lastChild;
-      setText(element, figure === undefined ? "" : text);
-      element.title = figure?.isPartial ? "At least so many. Older jobs were not counted." : "";
-    });
+  /** @param {Record<string, Figure>} figures Those of some tabs, by their ids. */
+  function showCounts(figures) {
+    for (const [id, { count, isPartial }] of Object.entries(figures)) {
+      const element = segments.querySelector(`[value=${id}] .segment-count`);
+      if (element === null) continue;
+      setText(element, count === undefined ? "?" : `${amount(count)}${isPartial ? "+" : ""}`);
+      element.title = isPartial ? "At least so many. Older jobs were not counted." : "";
+    }
   }
 
   /** @type {() => import("./job_api.js").Filter & { state?: string }} The parameters of the chosen list. The one without a state has no filters. */

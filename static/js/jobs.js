@@ -5,7 +5,7 @@ import { plural } from "./format.js";
 import { DISCARD, RETRY, actionDialog } from "./job_actions.js";
 import { listJobs } from "./job_api.js";
 import { bulkDialog } from "./job_bulk.js";
-import { countReader } from "./job_counts.js";
+import { failureCounter, stateCounts } from "./job_counts.js";
 import { errorTable } from "./job_errors.js";
 import { jobFilters, mayReadLetters } from "./job_filters.js";
 import { jobSelection } from "./job_selection.js";
@@ -52,7 +52,9 @@ export function jobsCard(name, signal, reloadPage) {
   let queue;
   /** @type {Job[]} */
   let shown = [];
-  const [page, counts, readCounts] = [paced(readPage), paced(showCounts), countReader(signal)];
+  const [page, countFailures] = [paced(readPage), failureCounter(signal)];
+  // Apart, because grouping many failures takes longer.
+  const counts = [paced(showStates), paced(showFailures)];
   const { element: pager, tokens, show: showPager } = tokenPager(page.now);
   tokens.push(...recall("jobs") ?? []);
 
@@ -75,7 +77,8 @@ export function jobsCard(name, signal, reloadPage) {
     selection.update(shown);
     list.update(shown);
     card.hidden = shown.length === 0;
-    const mayHandle = shown.length !== 0 && filters.current().query.letters === "pending" && may("alter", "group", name);
+    // Beside a selection, "all" could be taken for all of that.
+    const mayHandle = shown.length !== 0 && selection.isEmpty() && filters.current().query.letters === "pending" && may("alter", "group", name);
     retryAll.hidden = !mayHandle || !queue.topics.every((topic) => may("write", "topic", topic));
     discardAll.hidden = !mayHandle;
   }
@@ -85,7 +88,7 @@ export function jobsCard(name, signal, reloadPage) {
     paintRows();
     groups.update();
     setText(note, "Loading the jobs");
-    counts.now();
+    for (const one of counts) one.now();
     await page.now();
     announce(shown.length === 0 ? note.textContent : `${plural(shown.length, "job")} shown.`);
   }
@@ -93,7 +96,7 @@ export function jobsCard(name, signal, reloadPage) {
   async function reload() {
     selection.clear();
     await reloadPage();
-    await Promise.all([page.now(), counts.now()]);
+    await Promise.all([page, ...counts].map((one) => one.now()));
   }
 
   /** @type {(dialog: HTMLDialogElement, cell?: Element | null) => void} The button that has opened a dialog may be gone when it closes. */
@@ -144,10 +147,16 @@ export function jobsCard(name, signal, reloadPage) {
   }
 
   /** @param {() => boolean} isLatest */
-  async function showCounts(isLatest) {
-    const { figureOf, errors: failures } = await readCounts(queue, filters.filter, filters.current());
+  async function showStates(isLatest) {
+    const figures = await stateCounts(queue, filters.filter, signal);
+    if (isLatest()) filters.showCounts(figures);
+  }
+
+  /** @param {() => boolean} isLatest */
+  async function showFailures(isLatest) {
+    const { figures, errors: failures } = await countFailures(queue, filters.filter, filters.current());
     if (!isLatest()) return;
-    filters.showCounts(figureOf);
+    filters.showCounts(figures);
     groups.update(filters.filter.error === "" ? failures : undefined);
   }
 
@@ -158,7 +167,7 @@ export function jobsCard(name, signal, reloadPage) {
     if (element.hidden) return;
     // Rows must not move under a user who is choosing among them.
     if (selection.isEmpty()) page.ifDue();
-    counts.ifDue();
+    for (const one of counts) one.ifDue();
   }
   return { element, update };
 }

@@ -80,7 +80,7 @@ export function queue(root, signal, name) {
   const jobs = jobsCard(name, signal, () => load());
   const keys = waitingKeysCard("queues", name, signal);
   const later = delayedCard("queues", name, signal, () => load());
-  const settings = h("div", {});
+  const settings = h("div", { class: "queue-settings" });
   const exits = h("div", {});
   const exitsPart = h("section", { class: "card section" }, h("div", { class: "card-head" }, h("h2", {}, "Left without being accepted")), exits);
   const body = h("div", {},
