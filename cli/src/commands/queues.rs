@@ -515,6 +515,9 @@ fn describe(queue: &Queue, report: Option<&QueueReport>) -> String {
         ("Dead", counts.dead.to_string()),
         ("Expired", counts.expired.to_string()),
     ]);
+    // "Dead" also counts those that were redriven or discarded.
+    let pending = queue.pending_dead_letters.filter(|_| counts.dead != 0);
+    fields.extend(pending.map(|count| ("Dead pending", count.to_string())));
     let lock = queue.oldest_lock_ms;
     fields.extend(lock.map(|ms| ("Oldest lock", output::span(ms))));
     let exits = queue.exits.unwrap_or_default();
