@@ -128,6 +128,7 @@ export type Queue = QueueSettings & {
   oldest_lock_ms?: number | null;
   partitions: Array<QueuePartition>;
   paused?: boolean;
+  pending_dead_letters?: number | null;
   provisional?: boolean;
   queue: string;
   rate?: string;
@@ -282,6 +283,7 @@ export type Subscription = {
   owner?: string | null;
   pause_after_ms?: number | null;
   paused_reason?: string | null;
+  pending_dead_letters?: number | null;
   previous_secret_expires_at?: string | null;
   rate: number;
   rate_limit: number;
@@ -407,6 +409,7 @@ export type Job = {
   key?: string | null;
   key_base64?: string | null;
   last_error?: string | null;
+  letter?: DeadLetterId;
   parent?: string | null;
   priority?: Priority;
   progress?: unknown;
@@ -636,6 +639,7 @@ export type Schedule = {
   missed: MissedTimes;
   name: string;
   next_time?: string | null;
+  next_times?: Array<string>;
   node?: string | null;
   owner?: string | null;
   record?: NewRecord | null;
