@@ -213,9 +213,15 @@ async fn a_viewer_gets_the_warnings_of_an_admin_and_only_buttons_that_work() {
     for (page, ready) in PAGES {
         site.visit(&browser, page, ready).await;
         let mut offered = buttons(&browser).await;
-        offered.retain(|name| !name.starts_with("Copy"));
+        offered.retain(|name| !name.starts_with("Copy") && !name.starts_with("Open attempt"));
         assert_eq!(offered, [""; 0], "on #/{page}");
     }
+    site.visit(&browser, "subscriptions/crm", ".attempts td")
+        .await;
+    browser.click(".attempts td button", None).await;
+    browser.find("dialog .facts", None).await;
+    shows(&browser, "dialog .notice, dialog .card-head button", &[]).await;
+    browser.click("dialog [type=submit]", None).await;
 
     // The warning ends for a viewer too when the letters are redriven.
     admin
