@@ -66,7 +66,7 @@ def retry_in_steps(world: World, queue: str) -> dict[str, int]:
         step = world.http.once("POST", f"{world.path(queue)}/failures/retry?limit=7{until}")
         total += step["count"]
         if "until" not in step:
-            return {"redriven": total}
+            return {"redriven": total, "more": world.http.get(f"{world.path(queue)}/failures")["count"] != 0}
         until = f"&until={step['until']}"
 
 

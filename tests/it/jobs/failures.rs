@@ -169,3 +169,25 @@ async fn the_command_groups_retries_discards_and_counts_dead_jobs() {
         format!("job {later} is waiting")
     );
 }
+
+#[tokio::test]
+async fn a_letter_of_a_topic_that_has_left_the_queue_holds_up_no_retry() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    kill(&api, 2).await;
+    api.caller.create("new", json!({"partitions": 1})).await;
+    let consume = async |topics: &[&str]| {
+        let changed = api.caller.put(QUEUE, json!({"topics": topics})).await;
+        changed.success();
+    };
+    consume(&["ai", "new"]).await;
+    api.post("/v1/topics/new/records", json!([{"value": 7}]))
+        .await;
+    reject(&api, &take(&api, 1).await, |_| "down".into()).await;
+    consume(&["new"]).await;
+
+    let until = api.get(FAILURES).await["until"].clone();
+    assert_eq!(in_steps(&api, "retry?limit=9", until.clone()).await, [1]);
+    assert_eq!(take(&api, 1).await[0]["value"], 7);
+    assert_eq!(in_steps(&api, "discard?limit=9", until).await, [2]);
+}

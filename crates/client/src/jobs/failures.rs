@@ -41,7 +41,8 @@ impl Jobs {
         call.json().await
     }
 
-    /// Retries these dead jobs, each once, and returns their number. Jobs that die meanwhile are left.
+    /// Retries these dead jobs, each once, and returns their number. That leaves out a step whose response was lost.
+    /// Jobs that die meanwhile are left.
     ///
     /// # Errors
     /// `group_not_found`; any [`ClientError`]. A retry is safe, and takes the rest.

@@ -12,7 +12,7 @@ use crate::consume::messages::{Consumer, LETTERS, redrive_chosen};
 use crate::consume::queues::ROOM;
 use crate::error::ApiError;
 use crate::extract::{Group, Params, within};
-use pilgrimage_api::v1::{Failures, HandledFailures, LetterState, Problem};
+use pilgrimage_api::v1::{Failures, HandledFailures, LetterState};
 use pilgrimage_broker::jobs::FailureQuery;
 use pilgrimage_core::types::{GroupName, Offset, Partition};
 use pilgrimage_engine::queue::Settings;
@@ -88,6 +88,7 @@ pub(crate) async fn summarize_failures(
         key: key_of(&uri, params.key),
         task: checked_task(params.task)?,
         error: params.error,
+        only_consumed: false,
         token: None,
         limit: within("limit", params.limit.unwrap_or(COUNTED), COUNTED)?,
     };
@@ -103,12 +104,14 @@ impl StepParams {
         (app, caller, budget): (&AdmittedApp, &Caller, &ResponseBudget),
         queue: &GroupName,
         uri: &Uri,
+        only_consumed: bool,
     ) -> Result<(Vec<(Partition, Offset)>, Option<String>), ApiError> {
         let query = FailureQuery {
             letters: LetterState::Pending,
             key: key_of(uri, self.key),
             task: checked_task(self.task)?,
             error: self.error,
+            only_consumed,
             token: self.until,
             limit: within("limit", self.limit.unwrap_or(LETTERS), LETTERS)?,
         };
@@ -121,12 +124,12 @@ impl StepParams {
 /// Retries the oldest dead jobs that pass a filter, each once.
 ///
 /// Repeat it with the same filter and the `until` of each response, until one has none. Jobs that die meanwhile are
-/// left. It redrives their letters, which needs `read` on the dead-letter topic and `write` on the queue's topics.
+/// left, and so are those of topics that the queue no longer consumes. It redrives their letters, which needs `read` on
+/// the dead-letter topic and `write` on the queue's topics.
 #[utoipa::path(post, path = "/v1/queues/{group}/failures/retry", tag = "Jobs",
     params(("group" = String, Path, description = "Name of the queue"), StepParams),
     responses(
         (status = 200, body = HandledFailures),
-        (status = 409, description = "A letter names a topic that is not consumed here", body = Problem, content_type = "application/problem+json"),
     ))]
 pub(crate) async fn retry_failures(
     app: AdmittedApp,
@@ -137,7 +140,7 @@ pub(crate) async fn retry_failures(
     budget: ResponseBudget,
 ) -> Result<axum::Json<HandledFailures>, ApiError> {
     let (letters, until) = params
-        .letters((&app, &caller, &budget), &queue, &uri)
+        .letters((&app, &caller, &budget), &queue, &uri, true)
         .await?;
     let count = redrive_chosen(&app, Consumer::Queue(queue), &caller, &letters).await? as u64;
     Ok(axum::Json(HandledFailures { count, until }))
@@ -161,7 +164,7 @@ pub(crate) async fn discard_failures(
     budget: ResponseBudget,
 ) -> Result<axum::Json<HandledFailures>, ApiError> {
     let (letters, until) = params
-        .letters((&app, &caller, &budget), &queue, &uri)
+        .letters((&app, &caller, &budget), &queue, &uri, false)
         .await?;
     let count = match letters.is_empty() {
         true => 0,

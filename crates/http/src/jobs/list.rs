@@ -141,6 +141,7 @@ pub(crate) async fn list_jobs(
             key,
             task,
             error: params.error,
+            only_consumed: false,
             token: page_token,
             limit,
         };

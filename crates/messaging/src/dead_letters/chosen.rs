@@ -210,7 +210,8 @@ impl DeadLetters {
         handled.removed.trim(&starts);
         if !handled.removed.has_room_for(&open) {
             return Err(MessageError::Full(format!(
-                "{REMOVED_RUNS} separate runs of dead letters are already redriven or discarded: trim topic {topic}"
+                "{REMOVED_RUNS} separate runs of letters in topic {topic} are already redriven or discarded, and no more \
+                 can be remembered: first handle the pending letters between them, or handle all letters"
             )));
         }
         let request = RemoveLetters {

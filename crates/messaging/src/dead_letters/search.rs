@@ -1,5 +1,6 @@
 //! Searches a queue's pending or handled letters by task, key and error, in bounded steps that a token continues.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -52,6 +53,8 @@ pub(crate) struct LetterFilter {
     pub(crate) keys: Vec<Bytes>,
     /// An [`error_pattern`].
     pub(crate) pattern: Option<String>,
+    /// The topics of their messages. None for any.
+    pub(crate) topics: Option<BTreeSet<TopicName>>,
 }
 
 impl LetterFilter {
@@ -59,6 +62,9 @@ impl LetterFilter {
         (self.task.is_none() || self.task.as_deref() == task_of(letter))
             && (self.keys.is_empty() || self.keys.iter().any(|it| letter.key.as_ref() == Some(it)))
             && (self.pattern.as_ref()).is_none_or(|it| *it == error_pattern(error_of(letter)))
+            && (self.topics.as_ref()).is_none_or(|topics| {
+                header(letter, DEAD_LETTER_HEADERS[1]).is_some_and(|it| topics.contains(it))
+            })
     }
 }
 

@@ -29,6 +29,8 @@ pub struct FailureQuery {
     pub task: Option<String>,
     /// Its numbers match any.
     pub error: Option<String>,
+    /// Leaves out the jobs of topics that the queue no longer consumes, which it cannot retry.
+    pub only_consumed: bool,
     /// What an earlier request has left.
     pub token: Option<String>,
     pub limit: usize,
@@ -73,12 +75,15 @@ impl Jobs {
             return Ok(None);
         };
         let topics = self.searched_topics(queue, settings, query.key.as_ref());
-        let stored_keys = topics.await?.into_values().filter_map(|it| it.key);
+        let topics = topics.await?;
+        let consumed = (query.only_consumed).then(|| topics.keys().cloned().collect());
+        let stored_keys = topics.into_values().filter_map(|it| it.key);
         let filter = LetterFilter {
             state: query.letters,
             task: query.task.clone(),
             keys: stored_keys.chain(query.key.clone()).collect(),
             pattern: query.error.as_deref().map(error_pattern),
+            topics: consumed,
         };
         let search = self.dead_letters.search(queue, topic, filter).await?;
         match (search, &query.token) {
