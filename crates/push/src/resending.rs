@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use uuid::Uuid;
+
 use crate::history::{QueueId, set_key};
 use crate::operations::conflict;
 use crate::pending::{Delivery, Pending};
@@ -142,14 +144,14 @@ impl Subscriptions {
         Ok(definition)
     }
 
-    /// What a replay would repeat, and whether it would have to wait.
+    /// What a replay would repeat, and whether it would have to wait. Also the present revision, which a replay changes.
     #[boxed]
     pub async fn losses_of_replay(
         &self,
         user: Option<&Authenticated>,
         name: &GroupName,
         since: Option<Timestamp>,
-    ) -> Result<Vec<Loss>> {
+    ) -> Result<(Vec<Loss>, Uuid)> {
         let definition = self.replayable(user, name, since).await?;
         let (topics, from) = (
             &definition.settings.topics,
@@ -159,13 +161,14 @@ impl Subscriptions {
             .queues
             .count_rewind(&definition.queue, topics, from)
             .await?;
-        let repeated =
-            Loss::new("repeats the records since that time, unless its filter excludes them");
+        let repeated = Loss::new(
+            "repeats the records since that time, unless they are filtered out, cancelled or copies from a redrive",
+        );
         let mut losses = vec![repeated.counting(Some(count), "records")];
         if definition.paused.is_some() {
             losses.push(Loss::new("sends nothing until the subscription is resumed"));
         }
-        Ok(losses)
+        Ok((losses, definition.revision))
     }
 
     /// Sends all records again, or those since a time.

@@ -397,6 +397,8 @@ async fn a_replay_counts_its_records_and_waits_only_if_its_preview_has_said_so()
     let paused = dry_run(&api, "replay subscription s", all()).await;
     let replayed = api.post(&on_condition(path, &paused), all()).await;
     assert_eq!(replayed.ok()["backlog"], 2);
+    let repeated = api.post(&on_condition(path, &paused), all()).await;
+    repeated.failed(409, "an earlier attempt");
 }
 
 #[tokio::test]

@@ -44,11 +44,15 @@ impl Step<'_> {
         };
         let mut trial = Trial::new(app, caller).await;
         Box::pin(trial.run_last(self)).await??;
-        let Some(loss) = Loss::first_beyond(&trial.result.losses, &preview) else {
-            return Ok(());
+        let detail = match Loss::first_beyond(&trial.result.losses, &preview) {
+            Some(loss) => {
+                format!("the preview no longer holds, so nothing was done: the change now {loss}")
+            }
+            None if preview.ends_with(&trial.revision) => return Ok(()),
+            None => "the preview no longer holds, so this request has done nothing: an earlier attempt, or another \
+                     change, has been carried out since"
+                .to_owned(),
         };
-        let detail =
-            format!("the preview no longer holds, so nothing was done: the change now {loss}");
         Err(ApiError::new(Code::Conflict, detail))
     }
 }

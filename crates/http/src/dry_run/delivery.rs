@@ -140,7 +140,8 @@ impl Trial<'_> {
         let request: ReplayRequest = parse(body)?;
         let since = since(Some(&request.since), self.app).map_err(in_field("since"))?;
         let (subscriptions, user) = (&self.app.subscriptions, self.caller.user());
-        self.result.losses = subscriptions.losses_of_replay(user, &name, since).await?;
+        let (losses, revision) = subscriptions.losses_of_replay(user, &name, since).await?;
+        (self.result.losses, self.revision) = (losses, format!("-{}", revision.simple()));
         Ok(())
     }
 

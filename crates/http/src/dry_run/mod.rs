@@ -79,6 +79,8 @@ struct Trial<'a> {
     is_last: bool,
     /// Why the step needs `force`.
     unforced: Option<ApiError>,
+    /// The end of the preview of a step that would give up the same again, so that it cannot be repeated on that preview.
+    revision: String,
     result: DryRunResult,
 }
 
@@ -91,6 +93,7 @@ impl<'a> Trial<'a> {
             has_new_admin: false,
             is_last: false,
             unforced: None,
+            revision: String::new(),
             result: DryRunResult::default(),
         }
     }
@@ -223,7 +226,7 @@ pub(crate) async fn try_change(
         request.step.action,
         DryRunAction::Compare | DryRunAction::Forecast
     ) {
-        result.preview = Some(Loss::preview_of(&result.losses));
+        result.preview = Some(Loss::preview_of(&result.losses) + &trial.revision);
     }
     Ok(axum::Json(result))
 }
