@@ -29,6 +29,8 @@ export function bulkDialog({ label, outcome, effect, isFinal }, queue, filter, r
   /** @type {string | undefined} After a failure, the next attempt continues here. */
   let until;
   let total = 0;
+  /** A step whose response was lost may have taken jobs that no later one counts. */
+  let isExact = true;
 
   function showProgress() {
     if (!counted.partial) Object.assign(bar, { max: counted.count, value: total });
@@ -39,16 +41,20 @@ export function bulkDialog({ label, outcome, effect, isFinal }, queue, filter, r
     [progress.hidden, stop.disabled] = [false, false];
     stop.focus();
     try {
-      while (until !== undefined && !stop.disabled) {
+      // Browsers let Escape close the dialog after all, and Stop with it.
+      while (until !== undefined && !stop.disabled && dialog.open) {
         showProgress();
         const step = await handleFailures(queue, label.toLowerCase(), { ...filter, until, limit: STEP_JOBS });
         [total, until] = [total + step.count, step.until];
       }
+    } catch (error) {
+      isExact &&= /** @type {import("./api.js").ApiError} */ (error).outcome !== "unknown";
+      throw error;
     } finally {
       progress.hidden = true;
       await reload();
     }
-    toast(`${until === undefined ? "" : "Stopped. "}${plural(total, "job")} ${outcome}.`);
+    toast(`${until === undefined ? "" : "Stopped. "}${isExact ? "" : "At least "}${plural(total, "job")} ${outcome}.`);
   }
 
   const scope = [filter.task && `of task ${filter.task}`, filter.key && `with the key “${filter.key}”`, filter.error && "with this error"].filter(Boolean);

@@ -34,7 +34,7 @@ export function redriveDialog(name, done) {
   const status = h("span", { class: "progress-text", role: "status" });
   const stop = button("Stop", { onclick: () => { stop.disabled = true; } });
   const progress = h("div", { class: "row between", hidden: true }, status, stop);
-  previewDialog({
+  const dialog = previewDialog({
     title: `Redrive the dead letters of ${name}?`,
     intro: "The messages are appended to their original topics again. Other queues, subscriptions and groups skip them.",
     content: [field("Maximum messages", most, "Partition by partition, oldest first."), progress],
@@ -51,7 +51,7 @@ export function redriveDialog(name, done) {
       try {
         for await (total of redrive(name, settings.max, query)) {
           setText(status, `${count(total)} of ${count(expected)} redriven`);
-          if (stop.disabled) break;
+          if (stop.disabled || !dialog.open) break;
         }
       } catch (error) {
         // A second attempt takes only the rest.

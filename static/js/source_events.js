@@ -6,7 +6,6 @@ import { newestFirst } from "./newest.js";
 import { recordHead, recordLine } from "./record.js";
 import { may } from "./session.js";
 
-/** Other writers may share the topic, so more records are read than shown. */
 const [SEARCHED, SHOWN] = [100, 20];
 const MIN_INTERVAL_MS = 5000;
 
@@ -32,7 +31,8 @@ export function eventsCard(name, signal) {
   const list = h("ol", { class: "records", "aria-label": "Accepted events, newest first" });
   const errors = h("div", {});
   const card = h("div", { class: "card flush" }, recordHead(), list);
-  const element = h("section", { class: "section accepted-events", hidden: true }, h("h2", {}, "Latest accepted events"), errors, card);
+  const element = h("section", { class: "section accepted-events", hidden: true }, h("h2", {}, "Latest accepted events"), errors, card,
+    h("p", { class: "hint" }, `These are among the newest ${SEARCHED} records of the topic, which other writers may share.`));
   let [shown, readAt] = ["", -Infinity];
   /** @type {number | undefined} */
   let newest;
@@ -56,7 +56,7 @@ export function eventsCard(name, signal) {
       errors.replaceChildren(failure("The events could not be read", error));
     }
     card.hidden = newest === undefined;
-    element.hidden = card.hidden && !errors.hasChildNodes();
+    element.hidden = card.hidden && last === undefined && !errors.hasChildNodes();
     return newest;
   }
   return { element, update };

@@ -132,3 +132,30 @@ async fn a_large_retry_shows_its_progress_and_is_stopped_and_then_finished() {
     counts(&browser, &["Waiting 1,700", "Dead 0", "Handled 1,000+"]).await;
     assert_eq!(browser.troubles().await, [""; 0]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_discard_admits_a_lost_response_and_ends_with_its_dialog() {
+    let (node, browser) = (Node::start().await, Browser::start().await);
+    let api = Caller::anonymous(&node);
+    kill(&api, 1_200, |_| ("mail", "down".into())).await;
+    browser
+        .open(&format!("{}/#/queues/ai?jobs=dead", node.url()))
+        .await;
+    // The first response is lost. During the second step, the dialog closes as it does for a repeated Escape.
+    let disturb = "const send = fetch;
+        let steps = 0;
+        window.fetch = async (url, options) => {
+            const response = await send(url, options);
+            if (!url.includes('/failures/discard')) return response;
+            if (++steps === 1) throw new TypeError('lost');
+            document.querySelector('dialog')?.close();
+            return response;
+        }";
+    browser.run(disturb).await;
+    browser.click(".job-bulk button", Some("Discard all")).await;
+    browser.click(SUBMIT, None).await;
+    says(&browser, "dialog .notice p", "This may have been carried").await;
+    browser.click(SUBMIT, None).await;
+    says(&browser, ".toast", "Stopped. At least 500 jobs discarded.").await;
+    counts(&browser, &["Dead 200"]).await;
+}
