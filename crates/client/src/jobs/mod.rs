@@ -444,7 +444,7 @@ mod tests {
             (1, Some("u".into()))
         );
         let lines = ["", "&page_token=t"]
-            .map(|it| format!("GET /v1/queues/q/jobs?state=all&key=%FF%26{it} HTTP/1.1"));
+            .map(|it| format!("GET /v1/queues/q/jobs?key=%FF%26&state=all{it} HTTP/1.1"));
         assert_eq!(*seen.lock().unwrap(), lines);
     }
 
