@@ -61,7 +61,7 @@ async fn counts_put_a_backoff_among_the_delayed_and_say_when_they_are_lower_boun
     api.caller.create("ai", json!({"partitions": 1})).await;
     api.put(QUEUE, json!({"backoff": "1h", "max_backoff": "1h"}))
         .await;
-    let record = |n: u64| json!({"value": n, "key": "k", "headers": {"task": if n % 2 == 0 { "mail" } else { "bill" }}});
+    let record = |n: u64| json!({"value": n, "key": "k", "headers": {"task": if n.is_multiple_of(2) { "mail" } else { "bill" }}});
     api.post("/v1/topics/ai/records", (0..12).map(record).collect())
         .await;
     let taken = take(&api, 8).await;
