@@ -1,11 +1,12 @@
 # The three nodes of docker-compose.yml with authentication and TLS. From the repository's root:
 #
-#   export COMPOSE_FILE=docker-compose.yml:packaging/docker-compose.secure.yml
+#   echo COMPOSE_FILE=docker-compose.yml:packaging/docker-compose.secure.yml >> .env
 #   PILGRIMAGE_ADMIN_PASSWORD=... docker compose up --detach
 #   docker compose exec -T broker1 cat /secret/tls/ca.pem > ca.pem
 #   curl --cacert ca.pem --user admin https://localhost:8080/v1/whoami
 #
-# Without a password, one node generates it and names the file in `docker compose logs`.
+# Keep that line in .env, which Compose reads in every shell: docker-compose.yml alone allows anonymous access to the
+# same volumes. Without a password, one node generates it and names the file in `docker compose logs`.
 
 x-environment: &environment
   PILGRIMAGE_ALLOW_ANONYMOUS: "false"

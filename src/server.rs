@@ -122,6 +122,10 @@ const DRAIN: Duration = Duration::from_secs(12);
 /// How long what is left may take after the brokers are closed.
 const REST: Duration = Duration::from_secs(5);
 
+/// Why a node without authentication does not serve the data of a cluster that has had it.
+const WAS_SECURED: &str = "its cluster has run with authentication, which this start would switch off; \
+    start it with --auth, or with --allow-anonymous to give every caller all rights";
+
 /// What all Kafka listeners of a node have in common.
 #[derive(Default)]
 struct KafkaSettings {
@@ -136,7 +140,8 @@ impl Running {
     /// Starts a node: takes the address, opens the storage, recovers every partition, then listens.
     ///
     /// # Errors
-    /// See [`ServerError`]; nothing is left running.
+    /// See [`ServerError`]; nothing is left running. A cluster that has run with authentication needs
+    /// [`start_with`](Self::start_with), or [`Config::allow_anonymous`].
     pub async fn start(config: Config) -> Result<Self, ServerError> {
         let no_auth = |_| std::future::ready(Ok(None));
         let running = Self::launch(
@@ -302,6 +307,15 @@ impl Running {
         let open = async {
             let opened = Broker::open_with(options, extra).await;
             let broker = opened.map_err(ServerError::from)?;
+            // Only now has a node that joins or restores a cluster got its metadata.
+            if !is_secured && !config.allow_anonymous && broker.was_secured().await {
+                broker.close().await;
+                let refused = OpenError::Unusable {
+                    path: config.storage.clone(),
+                    reason: WAS_SECURED.into(),
+                };
+                return Err(ServerError::from(refused).into());
+            }
             match enable_auth(broker.clone()).await {
                 Ok(password_file) => Ok((broker, password_file)),
                 Err(error) => {

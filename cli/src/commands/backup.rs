@@ -192,6 +192,7 @@ pub(crate) async fn restore(args: RestoreArgs, output: Output) -> Result<(), Fai
         "taken_at": taken_at,
         "topics": restored.topics,
         "bytes": restored.bytes,
+        "was_secured": restored.was_secured,
         "expiring": Vec::from_iter(restored.expiring.iter().map(|(topic, after)| {
             json!({"topic": topic, "after_ms": after.as_millis() as u64})
         })),
@@ -200,13 +201,14 @@ pub(crate) async fn restore(args: RestoreArgs, output: Output) -> Result<(), Fai
         let key = args.master_key_file.as_ref();
         let key = key.map(|file| format!(" --master-key-file {}", file.display()));
         format!(
-            "restored the backup of {taken_at}: {} {}, {}\n{}start it with: pilgrimage start --storage {}{}",
+            "restored the backup of {taken_at}: {} {}, {}\n{}start it with: pilgrimage start --storage {}{}{}",
             restored.topics,
             if restored.topics == 1 { "topic" } else { "topics" },
             bytes(restored.bytes),
             expiry_warning(&restored.expiring).unwrap_or_default(),
             args.storage.display(),
-            key.unwrap_or_default()
+            key.unwrap_or_default(),
+            if restored.was_secured { " --auth" } else { "" }
         )
     })
 }

@@ -44,6 +44,12 @@ impl Catalog {
             || is_encrypted(self) != is_encrypted(before)
     }
 
+    /// Whether a node of this cluster has ever started with authentication. Unlike the users, this needs no parsing,
+    /// so an entry that cannot be read does not hide it.
+    pub fn was_secured(&self) -> bool {
+        self.get("auth/initialized").is_some()
+    }
+
     /// The key of an entry that is deleted with its topic, and cannot be written without it.
     pub fn topic_key(topic: TopicId, name: &str) -> String {
         let mut buffer = [0; 36];

@@ -3,5 +3,6 @@
 mod admission;
 pub mod auth;
 pub mod encryption;
+mod forgotten_auth;
 mod forwarded;
 mod tls;

@@ -13,6 +13,11 @@ impl Broker {
         self.features.access.requires_auth()
     }
 
+    /// Whether authentication was ever enabled on any node of this cluster, or of the one that it was restored from.
+    pub async fn was_secured(&self) -> bool {
+        self.node().latest_catalog().await.was_secured()
+    }
+
     /// Creates a user or changes one. The first value says whether the user is new.
     ///
     /// # Errors

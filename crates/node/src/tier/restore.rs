@@ -68,6 +68,8 @@ pub struct RestoredBackup {
     /// The topics whose records retention deletes within the hour for which a start holds deletion by age, each with
     /// the time from a start now until it first does. Earliest first.
     pub expiring: Vec<(TopicName, Duration)>,
+    /// Whether the cluster has run with authentication, so that a node needs it, or `allow_anonymous`, to start.
+    pub was_secured: bool,
 }
 
 /// See [`RestoredBackup::expiring`].
@@ -513,5 +515,6 @@ pub async fn restore_backup(
             .count() as u64,
         bytes: restored.map_err(refused)?,
         expiring: expiring(&view, taken_at, hold),
+        was_secured: view.catalog.was_secured(),
     })
 }
