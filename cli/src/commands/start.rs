@@ -44,7 +44,7 @@ SIGTERM and Ctrl-C shut down gracefully: requests finish, logs are synced. Logs 
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct StartArgs {
-    /// The broker's id [default: broker1].
+    /// The node's id [default: broker1].
     #[arg(long, short, env = "PILGRIMAGE_ID", hide_env_values = true)]
     id: Option<String>,
     /// Run a cluster of N nodes on this machine; ids, ports and folders count up [default: 1].
@@ -176,7 +176,8 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     config: Option<PathBuf>,
-    /// Let anyone who reaches the node read, write and delete records without any credentials.
+    /// Let anyone who reaches the node read, write and delete records without any credentials, even if its cluster
+    /// has run with --auth.
     #[arg(long, env = "PILGRIMAGE_ALLOW_ANONYMOUS", hide_env_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
     allow_anonymous: Option<bool>,
     /// Whether writing to a topic that does not exist creates it [default: true].
@@ -523,7 +524,7 @@ fn headline(id: impl std::fmt::Display, catching_up: bool) -> String {
         }
         false => "",
     };
-    format!("Broker {id} is ready.{note}")
+    format!("Node {id} is ready.{note}")
 }
 
 /// The greeting's line about the object store, if there is one.
@@ -542,10 +543,10 @@ mod tests {
 
     #[test]
     fn a_node_that_catches_up_says_so_on_a_second_line() {
-        assert_eq!(headline("n2", false), "Broker n2 is ready.");
+        assert_eq!(headline("n2", false), "Node n2 is ready.");
         let text = headline("n2", true);
         let (first, second) = text.split_once('\n').unwrap();
-        assert_eq!(first, "Broker n2 is ready.");
+        assert_eq!(first, "Node n2 is ready.");
         assert!(second.contains("still catching up"), "{second}");
     }
 

@@ -252,7 +252,7 @@ fn greeting(config: &Config, nodes: &[Arc<Node>]) -> String {
     let warnings = nodes.iter().take(1).flat_map(|node| node.report().warnings);
     fields.extend(warnings.map(|text| ("  Warning", text)));
     let lines = output::fields(&fields);
-    format!("Brokers {} are ready.\n{lines}", listed(&ids))
+    format!("Nodes {} are ready.\n{lines}", listed(&ids))
 }
 
 #[cfg(test)]

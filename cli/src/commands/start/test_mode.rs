@@ -50,7 +50,7 @@ pub(super) async fn run(args: StartArgs) -> Result<(), Failure> {
     let proof = round_trip(&config, &running, &url).await;
     let password_file = running.admin_password_file().map(absolute);
     running.shutdown().await?;
-    output::line(&format!("Broker {} started at {url}.", config.base.id))?;
+    output::line(&format!("Node {} started at {url}.", config.base.id))?;
     if let (Some(file), None) = (password_file, &temporary) {
         output::line(&format!("The password of admin is in {}", file.display()))?;
     }
