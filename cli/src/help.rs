@@ -9,12 +9,9 @@ use clap::builder::StyledStr;
 const GROUPS: [(&str, &str); 4] = [
     (
         "Message commands",
-        "publish consume trace get topic schema source schedule",
+        "publish consume trace get transaction topic schema source schedule",
     ),
-    (
-        "Consumer commands",
-        "queue job subscription group transaction",
-    ),
+    ("Consumer commands", "queue job subscription group"),
     (
         "Cluster commands",
         "start stop status cluster node apply diff export backup restore mirror autoscaler",

@@ -1,15 +1,16 @@
-//! The transactions of Kafka producers: `transaction list|abort`.
+//! `transaction`: its subcommands, and `list` and `abort` for the transactions of Kafka producers.
 
 use clap::{Args, Subcommand};
 use pilgrimage::api::v1::{DryRunAction, KafkaTransaction};
 use serde_json::json;
 
 use crate::commands::previews::Change;
+use crate::commands::produce::transaction;
 use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::output::{self, Output, printer};
 
-/// List and abort the Kafka transactions that hold readers back.
+/// Write to several topics atomically, or list and abort Kafka transactions.
 #[derive(Debug, Args)]
 pub(crate) struct TransactionArgs {
     #[command(subcommand)]
@@ -18,9 +19,10 @@ pub(crate) struct TransactionArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// List those that are not complete, the oldest first.
+    Publish(transaction::PublishArgs),
+    /// List the Kafka transactions that are not complete and may hold readers back, the oldest first.
     List,
-    /// Discard the records of an open transaction, and fence its producer.
+    /// Discard the records of an open Kafka transaction, and fence its producer.
     Abort {
         /// The producer's transactional.id.
         id: String,
@@ -38,6 +40,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let client = target.client()?;
     match args.action {
+        Action::Publish(args) => transaction::run(args, client, output).await,
         Action::List => {
             let list = client.kafka_transactions().await?;
             if list.incomplete {

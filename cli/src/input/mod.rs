@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use pilgrimage::broker::GroupTopics;
 use pilgrimage::types::{TopicName, duration_hint, parse_size, parse_span};
+use pilgrimage_core::types::limits::IDEMPOTENCY_KEY_BYTES;
 
 use crate::failure::Failure;
 
@@ -94,6 +95,17 @@ pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
         _ => Err(format!("{text:?} is not of the form NAME=VALUE")),
     }
+}
+
+/// A key that an HTTP header can carry. An empty one is usually a variable that is not set.
+pub(crate) fn idempotency_key(text: &str) -> Result<String, String> {
+    let is_printable = text.bytes().all(|byte| matches!(byte, b' '..=b'~'));
+    if text.trim().is_empty() || IDEMPOTENCY_KEY_BYTES < text.len() || !is_printable {
+        return Err(format!(
+            "an idempotency key has 1 to {IDEMPOTENCY_KEY_BYTES} printable ASCII characters"
+        ));
+    }
+    Ok(text.to_owned())
 }
 
 #[cfg(test)]

@@ -178,7 +178,19 @@ impl Client {
         key: impl Into<String>,
         request: &TransactionRequest,
     ) -> Result<Transacted, ClientError> {
-        let body = Bytes::from(serde_json::to_vec(request)?);
+        self.transact_json(key, serde_json::to_vec(request)?.into())
+            .await
+    }
+
+    /// The same for a request that is written as JSON already.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn transact_json(
+        &self,
+        key: impl Into<String>,
+        body: Bytes,
+    ) -> Result<Transacted, ClientError> {
         self.request(Method::POST, "/v1/transactions")
             .with(|call| self.with_records(self.coding.on_write(call), body))
             .with(|call| call.header(CONTENT_TYPE, "application/json"))

@@ -7,6 +7,7 @@ mod bench;
 mod compression;
 mod definitions;
 mod guides;
+mod idempotency;
 mod local_cluster;
 mod receipts;
 pub mod schemas;
@@ -14,6 +15,7 @@ mod sharing;
 mod streams;
 pub mod subscriptions;
 mod targets;
+mod transactions;
 mod warnings;
 
 use std::process::Stdio;

@@ -1,18 +1,20 @@
-//! Sends records as JSON for the node to encode or to convert their keys, since it stores binary batches as they are.
+//! Sends records as JSON for the node to encode, convert or place them, since it stores binary batches as they are.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use pilgrimage::api::v1::{BatchPosition, ProducedBatches, TopicSchema};
+use bytes::Bytes;
+use pilgrimage::api::v1::{Ack, BatchPosition, Position, ProducedBatches, TopicSchema};
 use pilgrimage::client::{Client, ClientError, ProduceOptions};
-use pilgrimage::record::{Batch, Format, RecordRef};
+use pilgrimage::record::{Batch, Format, Record};
 use pilgrimage::types::TopicName;
+use pilgrimage_core::record::check_millis;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::failure::Failure;
 
-/// Stands for the partition of records whose encoded key chooses it.
-pub(super) const BY_ENCODED_KEY: u32 = u32::MAX;
+/// Stands for the partition of records that the node places.
+pub(super) const CHOSEN_BY_NODE: u32 = u32::MAX;
 
 /// Whether the topic has a subject for keys. Fails if it has no schema.
 pub(super) async fn binds_keys(client: &Client, topic: &TopicName) -> Result<bool, Failure> {
@@ -28,7 +30,7 @@ pub(super) async fn binds_keys(client: &Client, topic: &TopicName) -> Result<boo
 
 /// A record of a JSON request. `api::v1::NewRecord` cannot tell a JSON string from text.
 #[derive(Serialize)]
-struct JsonRecord {
+pub(super) struct JsonRecord {
     #[serde(skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -38,14 +40,19 @@ struct JsonRecord {
     #[serde(skip_serializing_if = "Option::is_none")]
     format: Option<Format>,
     headers: Vec<(String, String)>,
-    timestamp: i64,
-    /// Marks a record from a read, whose timestamp is taken as it is. The input has been checked already.
-    offset: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timestamp: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partition: Option<u32>,
+    /// Marks a record from a read, whose timestamp is taken even if it looks like seconds. The input has been checked
+    /// already.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offset: Option<u64>,
 }
 
 impl JsonRecord {
-    fn of(record: &RecordRef<'_>) -> Result<Self, serde_json::Error> {
-        let text = record.value.map(String::from_utf8_lossy);
+    pub(super) fn of(record: &Record, partition: Option<u32>) -> Result<Self, serde_json::Error> {
+        let text = record.value.as_deref().map(String::from_utf8_lossy);
         let (value, format) = match (record.format, text) {
             (Format::Binary, Some(_)) => (None, None),
             (Format::Json, Some(json)) => (Some(serde_json::from_str(&json)?), Some(Format::Json)),
@@ -55,24 +62,27 @@ impl JsonRecord {
         let is_padded = |bytes: &[u8]| format.is_some() && bytes.trim_ascii().len() < bytes.len();
         let binary = record
             .value
+            .as_ref()
             .filter(|bytes| value.is_none() || is_padded(bytes));
-        let headers = record.headers().map(|(name, value)| {
+        let headers = record.headers.iter().map(|(name, value)| {
             let value = STANDARD.encode(value);
             (format!("{name};base64"), format!("base64:{value}"))
         });
+        let looks_like_seconds = record.timestamp.is_some_and(|it| check_millis(it).is_err());
         Ok(Self {
-            key_base64: record.key.map(|key| STANDARD.encode(key)),
+            key_base64: record.key.as_ref().map(|key| STANDARD.encode(key)),
             value,
             value_base64: binary.map(|value| STANDARD.encode(value)),
             format,
             headers: headers.collect(),
-            timestamp: record.timestamp.0,
-            offset: 0,
+            timestamp: record.timestamp.map(|time| time.0),
+            partition,
+            offset: looks_like_seconds.then_some(0),
         })
     }
 }
 
-/// Produces the records of `batch`, and reports each as a batch of its own.
+/// Produces the records of `batch`.
 pub(super) async fn produce(
     client: Client,
     topic: &TopicName,
@@ -85,19 +95,35 @@ pub(super) async fn produce(
     };
     let mut records = Vec::new();
     for record in batch.unpack().map_err(malformed)?.records() {
-        records.push(JsonRecord::of(&record.map_err(malformed)?)?);
+        let stored = record.map_err(malformed)?;
+        let headers = stored.headers();
+        let record = Record {
+            key: stored.key.map(Bytes::copy_from_slice),
+            value: stored.value.map(Bytes::copy_from_slice),
+            format: stored.format,
+            headers: Vec::from_iter(
+                headers.map(|(name, value)| (name.to_owned(), Bytes::copy_from_slice(value))),
+            ),
+            timestamp: Some(stored.timestamp),
+        };
+        records.push(JsonRecord::of(&record, None)?);
     }
-    options.partition.take_if(|named| named.0 == BY_ENCODED_KEY);
+    options.partition.take_if(|named| named.0 == CHOSEN_BY_NODE);
     let body = serde_json::to_vec(&records)?;
     let produced = client.produce_json(topic, body.into(), &options).await?;
-    let batches = produced.records.iter().map(|at| BatchPosition {
+    Ok(as_batches(&produced.records, produced.durability))
+}
+
+/// Reports each record as a batch of its own.
+pub(super) fn as_batches(positions: &[Position], durability: Ack) -> ProducedBatches {
+    let batches = positions.iter().map(|at| BatchPosition {
         partition: at.partition,
         base_offset: at.offset,
         count: 1,
         append_time: at.timestamp,
     });
-    Ok(ProducedBatches {
+    ProducedBatches {
         batches: batches.collect(),
-        durability: produced.durability,
-    })
+        durability,
+    }
 }

@@ -99,7 +99,7 @@ impl Split for TextLines {
                 1,
                 "the lines end in a carriage return (CR) alone",
             )
-            .hint("`tr '\\r' '\\n'` converts them; --format raw stores the input as one record")),
+            .hint("`tr '\\r' '\\n'` converts them; `publish --format raw` stores the input as one record")),
             item => Ok(item),
         }
     }

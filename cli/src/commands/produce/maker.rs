@@ -5,7 +5,7 @@ use pilgrimage::api::v1::record_of_line;
 use pilgrimage::record::{Format, InvalidRecord, Record, partition_for_key, well_formed_json};
 
 use super::InputFormat;
-use super::encoded::BY_ENCODED_KEY;
+use super::encoded::CHOSEN_BY_NODE;
 use super::split::check_json;
 use crate::failure::Failure;
 use crate::input::at_line;
@@ -23,8 +23,8 @@ pub(super) struct Maker {
     pub(super) separator: Option<Vec<u8>>,
     pub(super) headers: Vec<(String, Bytes)>,
     pub(super) format: InputFormat,
-    /// The node encodes or converts keys, so only it knows their partitions.
-    pub(super) encodes_keys: bool,
+    /// The node chooses the partitions of keys, as it must if it encodes or converts them.
+    pub(super) node_places_keys: bool,
     pub(super) is_compacted: bool,
 }
 
@@ -122,8 +122,8 @@ impl Maker {
             _ => at_line(number, error),
         };
         record.check(self.max_record_bytes).map_err(invalid)?;
-        let by_key = record.key.as_ref().map(|key| match self.encodes_keys {
-            true => BY_ENCODED_KEY,
+        let by_key = record.key.as_ref().map(|key| match self.node_places_keys {
+            true => CHOSEN_BY_NODE,
             false => partition_for_key(key, self.partitions),
         });
         let partition = own.or(self.partition).or(by_key);
@@ -177,7 +177,7 @@ mod tests {
             separator: None,
             headers: Vec::new(),
             format: InputFormat::Lines,
-            encodes_keys: false,
+            node_places_keys: false,
             is_compacted: false,
         }
     }

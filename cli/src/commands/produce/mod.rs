@@ -7,13 +7,14 @@ mod json_values;
 mod lines;
 mod lookalike;
 mod maker;
+mod one_request;
+mod reader;
 mod sender;
 mod split;
+pub(crate) mod transaction;
 
 use std::collections::BTreeSet;
-use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
-use std::pin::Pin;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -24,9 +25,7 @@ use pilgrimage::client::{Acks, Client, ClientOptions, ProduceOptions};
 use pilgrimage::record::Codec;
 use pilgrimage::types::{Code, TopicName};
 use pilgrimage_core::record::DELIVER_AFTER;
-use pilgrimage_core::text_file::Decoder;
 use pilgrimage_core::types::limits;
-use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 
 use crate::connection::target::{self, Target};
 use crate::failure::{Exit, Failure};
@@ -38,6 +37,7 @@ use json_values::JsonValues;
 use lines::{Lines, TextLines};
 use lookalike::WatchedLines;
 use maker::Maker;
+use reader::Reader;
 use sender::{Sender, Summary};
 use split::Split;
 
@@ -45,6 +45,9 @@ const AFTER_HELP: &str = "\
 Records with the same key go to the same partition, in order. Records without a key all go to one
 partition, so that their order is kept; --partition chooses it. Acknowledgements are cumulative:
 on a failure, the error says how many records are acknowledged.
+
+With --idempotency-key, the command is safe to run again with the same input: it stores nothing twice,
+and prints the same offsets. It sends the whole input in one request, of up to 100,000 records and 32 MiB.
 
 Input is UTF-8, or UTF-16 with a byte order mark, and its lines end in LF or CRLF. Only the formats raw
 and binary-file keep every byte. Blank lines are skipped, except by raw, and by lines without
@@ -106,6 +109,9 @@ pub(crate) struct ProduceArgs {
     /// Write to this partition; with --format ndjson, only records that name none.
     #[arg(long, short)]
     partition: Option<u32>,
+    /// Store the records only once, however often the command runs with this key and the same input.
+    #[arg(long, value_name = "KEY", value_parser = input::idempotency_key, conflicts_with_all = ["batch", "compress"])]
+    idempotency_key: Option<String>,
     /// Acknowledgement level.
     #[arg(long, value_enum, ignore_case = true, default_value_t)]
     acks: AcksArg,
@@ -201,36 +207,6 @@ pub(crate) async fn run(
     output.one(&summary, || summary.say(&args.topic, begun.elapsed()))
 }
 
-/// Where the input comes from, and how much there is if one can know.
-async fn open(
-    file: Option<&Path>,
-) -> Result<(Pin<Box<dyn AsyncRead + Send>>, Option<u64>), Failure> {
-    let Some(path) = file.filter(|path| *path != Path::new("-")) else {
-        let cannot = |error: std::io::Error| Failure::failed(format!("read stdin: {error}"));
-        let stdin = std::io::stdin()
-            .as_fd()
-            .try_clone_to_owned()
-            .map_err(cannot)?;
-        let stdin = std::fs::File::from(stdin);
-        let total = stdin
-            .metadata()
-            .ok()
-            .filter(std::fs::Metadata::is_file)
-            .map(|meta| meta.len());
-        return Ok((Box::pin(tokio::fs::File::from_std(stdin)), total));
-    };
-    let cannot = |error| Failure::failed(format!("read {}: {error}", path.display()));
-    let file = tokio::fs::File::open(path).await.map_err(cannot)?;
-    let meta = file.metadata().await.map_err(cannot)?;
-    if meta.is_dir() {
-        return Err(Failure::failed(format!(
-            "read {}: it is a directory",
-            path.display()
-        )));
-    }
-    Ok((Box::pin(file), meta.is_file().then_some(meta.len())))
-}
-
 /// A bar that counts bytes.
 pub(crate) fn progress(quiet: bool, total: Option<u64>) -> ProgressBar {
     if quiet {
@@ -320,11 +296,19 @@ async fn values(args: &ProduceArgs, client: &Client, sending: Client) -> Result<
     if args.encode || converts_keys {
         sender.send_as_json(args.encode);
     }
+    // A second run must send the same request, also if the topic has grown, so the node chooses the partitions.
+    let is_repeatable = args.idempotency_key.is_some();
+    if let Some(key) = &args.idempotency_key {
+        sender.send_whole(key.clone());
+    }
     let made = Maker {
         partitions: topic.partitions,
         max_record_bytes: topic.max_record_bytes,
         // Any will do, but not the same one for everybody.
-        sticky: rand::random_range(0..topic.partitions.max(1)),
+        sticky: match is_repeatable {
+            true => encoded::CHOSEN_BY_NODE,
+            false => rand::random_range(0..topic.partitions.max(1)),
+        },
         partition: args.partition,
         key: args.key.clone().map(Bytes::from),
         key_field: args.key_field.clone(),
@@ -335,7 +319,7 @@ async fn values(args: &ProduceArgs, client: &Client, sending: Client) -> Result<
             .map(|(name, value)| (name.clone(), Bytes::from(value.clone())))
             .collect(),
         format: args.format,
-        encodes_keys: encodes_keys || converts_keys,
+        node_places_keys: encodes_keys || converts_keys || is_repeatable,
         is_compacted,
     };
     let result = tokio::select! {
@@ -415,8 +399,8 @@ async fn feed(
         }
         return Ok(());
     }
-    let (input, total) = open(args.file.as_deref()).await?;
-    let mut split: Box<dyn Split> = match args.format {
+    let (input, total) = reader::open(args.file.as_deref()).await?;
+    let split: Box<dyn Split> = match args.format {
         InputFormat::Lines | InputFormat::Json if args.key_separator.is_some() => {
             Box::new(TextLines::filled(LINE_BYTES_MAX))
         }
@@ -445,46 +429,21 @@ async fn feed(
             return sender.finish().await;
         }
     };
-    let mut decoder = (args.format != InputFormat::Raw).then(Decoder::default);
     sender.bar = progress(args.quiet, total);
-    let mut input = BufReader::with_capacity(256 * 1024, input);
-    loop {
-        let chunk = match tokio::time::timeout(LINGER, input.fill_buf()).await {
-            Ok(chunk) => chunk,
+    let mut reader = Reader::new(input, args.format, split);
+    while !reader.has_ended() {
+        let read = match tokio::time::timeout(LINGER, reader.fill()).await {
+            Ok(read) => read?,
             // The input is silent, so the records collected so far go out.
             Err(_) => {
                 sender.flush().await?;
-                input.fill_buf().await
+                reader.fill().await?
             }
         };
-        let chunk = chunk.map_err(|error| Failure::failed(format!("read the input: {error}")))?;
-        let text = decoder
-            .as_mut()
-            .map(|it| it.decode(chunk, chunk.is_empty()));
-        let text = text.transpose().map_err(|it| not_text(&it, args.format))?;
-        let mut rest = text.as_ref().map_or(chunk, String::as_bytes);
-        while let Some(item) = split.next(&mut rest)? {
+        while let Some(item) = reader.item()? {
             sender.push(made.record(item.bytes, item.line)?).await?;
         }
-        let read = chunk.len();
-        if read == 0 {
-            break;
-        }
-        input.consume(read);
         sender.bar.inc(read as u64);
     }
-    while let Some(item) = split.finish()? {
-        sender.push(made.record(item.bytes, item.line)?).await?;
-    }
     sender.finish().await
-}
-
-fn not_text(error: &std::io::Error, format: InputFormat) -> Failure {
-    let raw = match format {
-        InputFormat::Lines => "; --format raw stores the bytes of each line as they are",
-        _ => "",
-    };
-    Failure::failed(error.to_string()).hint(format!(
-        "`iconv -f ENCODING -t UTF-8 FILE` converts it, for example from WINDOWS-1252 or UTF-16LE{raw}"
-    ))
 }

@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 use pilgrimage::api::v1::{Ack, NewProducer, ProducedBatches};
-use pilgrimage::client::{Acks, Client, ClientError, ProduceOptions};
+use pilgrimage::client::{Acks, Client, ClientError, Idempotency, ProduceOptions};
 use pilgrimage::record::{BatchBuilder, Codec, HEADER_LEN, Producer, Record};
 use pilgrimage::types::{Clock, Outcome, Partition, SystemClock, TopicName};
 use pilgrimage_core::types::limits;
 use serde::Serialize;
+use serde_json::value::{RawValue, to_raw_value};
 use tokio::task::JoinSet;
 
-use super::encoded;
+use super::encoded::{self, CHOSEN_BY_NODE, JsonRecord};
+use super::one_request::RequestSize;
 use crate::failure::Failure;
 use crate::output;
 
@@ -41,7 +43,7 @@ pub(super) struct Range {
 }
 
 impl Summary {
-    fn note(&mut self, produced: &ProducedBatches, records: u64, bytes: u64) {
+    pub(super) fn note(&mut self, produced: &ProducedBatches, records: u64, bytes: u64) {
         self.records += records;
         self.bytes += bytes;
         self.durability = Some(produced.durability);
@@ -102,10 +104,10 @@ impl Summary {
     }
 }
 
-/// Sends batches: several partitions at once, one batch at a time to each.
 /// After how long somebody who waits is told that this is no mistake of theirs.
 const LONG: Duration = Duration::from_secs(5);
 
+/// Sends batches: several partitions at once, one batch at a time to each.
 pub(super) struct Sender {
     client: Client,
     topic: TopicName,
@@ -115,6 +117,8 @@ pub(super) struct Sender {
     is_json: bool,
     max_records: usize,
     lanes: BTreeMap<u32, BatchBuilder>,
+    /// Takes the records instead of `lanes`.
+    whole: Option<WholeInput>,
     /// Who sends, so that what has to be sent twice is appended once; none with acks=none.
     producer: Option<NewProducer>,
     /// The epoch and sequence number that come next in each partition.
@@ -127,6 +131,30 @@ pub(super) struct Sender {
     pub(super) unknown: bool,
     pub(super) summary: Summary,
     pub(super) bar: ProgressBar,
+}
+
+/// The records of an input that goes out in one request, because an idempotency key belongs to one.
+#[derive(Default)]
+struct WholeInput {
+    key: String,
+    records: Vec<Box<RawValue>>,
+    size: RequestSize,
+    /// The bytes of the records as they are stored.
+    bytes: u64,
+}
+
+impl WholeInput {
+    fn push(&mut self, partition: u32, record: &Record) -> Result<(), Failure> {
+        let partition = (partition != CHOSEN_BY_NODE).then_some(partition);
+        let json = to_raw_value(&JsonRecord::of(record, partition)?)?;
+        self.size.add(&json).map_err(|why| {
+            Failure::failed(format!("with --idempotency-key, {why}"))
+                .hint("split the input, and give each part a key of its own")
+        })?;
+        self.records.push(json);
+        self.bytes += record.size() as u64;
+        Ok(())
+    }
 }
 
 struct Sent {
@@ -153,6 +181,7 @@ impl Sender {
             is_json: false,
             max_records,
             lanes: BTreeMap::new(),
+            whole: None,
             producer: None,
             next: BTreeMap::new(),
             buffered: 0,
@@ -173,7 +202,18 @@ impl Sender {
         self.max_records = self.max_records.min(limits::JSON_RECORDS);
     }
 
+    /// Sends nothing before [`finish`](Self::finish), and then all records under this idempotency key.
+    pub(super) fn send_whole(&mut self, key: String) {
+        self.whole = Some(WholeInput {
+            key,
+            ..WholeInput::default()
+        });
+    }
+
     pub(super) async fn push(&mut self, (partition, record): (u32, Record)) -> Result<(), Failure> {
+        if let Some(whole) = &mut self.whole {
+            return whole.push(partition, &record);
+        }
         let size = record.size();
         if self
             .lanes
@@ -238,6 +278,28 @@ impl Sender {
         Ok(())
     }
 
+    fn send_under_key(&mut self, whole: WholeInput) -> Result<(), Failure> {
+        let body = serde_json::to_vec(&whole.records)?;
+        let (records, bytes) = (whole.records.len() as u64, whole.bytes);
+        let (client, topic) = (self.client.clone(), self.topic.clone());
+        let options = ProduceOptions {
+            acks: self.acks,
+            idempotency: Idempotency::Key(whole.key),
+            ..ProduceOptions::default()
+        };
+        self.in_flight.spawn(async move {
+            let produced = client.produce_json(&topic, body.into(), &options).await;
+            Sent {
+                partition: CHOSEN_BY_NODE,
+                records,
+                bytes,
+                next: Producer::default(),
+                result: produced.map(|it| encoded::as_batches(&it.records, it.durability)),
+            }
+        });
+        Ok(())
+    }
+
     /// The producer id, epoch and sequence number of the next batch for `partition`.
     async fn stamp(&mut self, partition: u32) -> Result<Producer, Failure> {
         if self.acks == Acks::None || self.is_json {
@@ -285,6 +347,9 @@ impl Sender {
     }
 
     pub(super) async fn finish(&mut self) -> Result<(), Failure> {
+        if let Some(whole) = self.whole.take_if(|it| !it.records.is_empty()) {
+            self.send_under_key(whole)?;
+        }
         self.flush().await?;
         while !self.in_flight.is_empty() {
             self.wait_for_one().await?;
