@@ -65,11 +65,11 @@ pub mod broker {
 pub mod client {
     pub use pilgrimage_client::{
         Acks, BackupDownload, Batches, Client, ClientError, ClientOptions, ClientSecurity,
-        Consumer, ConsumerError, Creation, Credentials, FailureFilter, Follow, Idempotency,
-        InvalidPosition, JobEvent, JobEvents, JobOutcome, JobWorker, Jobs, LatestValue, ListJobs,
-        ListTopics, Messages, NO_MESSAGES, Next, PolledBatches, ProduceOptions, Producer, Publish,
-        RawRecord, Read, ReadBatches, ReceivedMessage, RegistryClientError, RunningJob, Start,
-        StopReason, TraceOptions, Verdict, Worker,
+        Consumer, ConsumerError, Creation, Credentials, FailureFilter, Follow, HandledCount,
+        Idempotency, InvalidPosition, JobEvent, JobEvents, JobOutcome, JobWorker, Jobs,
+        LatestValue, ListJobs, ListTopics, Messages, NO_MESSAGES, Next, PolledBatches,
+        ProduceOptions, Producer, Publish, RawRecord, Read, ReadBatches, ReceivedMessage,
+        RegistryClientError, RunningJob, Start, StopReason, TraceOptions, Verdict, Worker,
     };
 }
 

@@ -95,8 +95,8 @@ pub use error::ClientError;
 pub use exports::{api, record, types};
 pub use groups::{Consumer, ConsumerError};
 pub use jobs::{
-    FailureFilter, JobEvent, JobEvents, JobOutcome, JobWorker, Jobs, ListJobs, RunningJob,
-    StopReason,
+    FailureFilter, HandledCount, JobEvent, JobEvents, JobOutcome, JobWorker, Jobs, ListJobs,
+    RunningJob, StopReason,
 };
 pub use keys::LatestValue;
 pub use messages::Messages;

@@ -1,7 +1,7 @@
 //! The `job failures`, `job retry-all` and `job discard-all` commands.
 
 use clap::Args;
-use pilgrimage::client::{Client, FailureFilter, Jobs};
+use pilgrimage::client::{Client, FailureFilter, HandledCount, Jobs};
 use serde_json::json;
 
 use super::list::Scope;
@@ -44,16 +44,20 @@ pub(super) async fn show(client: &Client, args: Filter, output: Output) -> Resul
 
 pub(super) async fn retry(client: &Client, args: Filter, output: Output) -> Result<(), Failure> {
     let (jobs, filter) = args.open(client)?;
-    let count = jobs.retry_failures(&filter).await?;
-    output.one(&json!({"retried": count}), || {
-        format!("{count} dead jobs retried")
-    })
+    report(jobs.retry_failures(&filter).await?, "retried", output)
 }
 
 pub(super) async fn discard(client: &Client, args: Filter, output: Output) -> Result<(), Failure> {
     let (jobs, filter) = args.open(client)?;
-    let count = jobs.discard_failures(&filter).await?;
-    output.one(&json!({"discarded": count}), || {
-        format!("{count} dead jobs discarded")
+    report(jobs.discard_failures(&filter).await?, "discarded", output)
+}
+
+fn report(handled: HandledCount, outcome: &str, output: Output) -> Result<(), Failure> {
+    let HandledCount {
+        count, is_exact, ..
+    } = handled;
+    output.one(&json!({outcome: count, "exact": is_exact}), || {
+        let bound = if is_exact { "" } else { "at least " };
+        format!("{bound}{count} dead jobs {outcome}")
     })
 }

@@ -9,6 +9,7 @@ use super::list::with_key;
 use crate::queues::path;
 use crate::{Call, ClientError};
 use pilgrimage_api::v1::{Failures, HandledFailures};
+use pilgrimage_core::types::Outcome;
 
 /// The additional time for a step, because a node may have to redrive its letters one after another.
 const STEP_TIMEOUT: Duration = Duration::from_secs(50);
@@ -23,6 +24,16 @@ pub struct FailureFilter {
     pub task: Option<String>,
     /// Only jobs with this error. Its numbers, and each `#`, match any number.
     pub error: Option<String>,
+}
+
+/// How many dead jobs were retried or discarded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HandledCount {
+    /// The jobs that the node has reported.
+    pub count: u64,
+    /// False if a response was lost, so that there may have been more.
+    pub is_exact: bool,
 }
 
 impl Jobs {
@@ -41,12 +52,14 @@ impl Jobs {
         call.json().await
     }
 
-    /// Retries these dead jobs, each once, and returns their number. That leaves out a step whose response was lost.
-    /// Jobs that die meanwhile are left.
+    /// Retries these dead jobs, each once, and returns their number. Jobs that die meanwhile are left.
     ///
     /// # Errors
     /// `group_not_found`; any [`ClientError`]. A retry is safe, and takes the rest.
-    pub async fn retry_failures(&self, filter: &FailureFilter) -> Result<u64, ClientError> {
+    pub async fn retry_failures(
+        &self,
+        filter: &FailureFilter,
+    ) -> Result<HandledCount, ClientError> {
         self.in_steps("/failures/retry", filter).await
     }
 
@@ -54,22 +67,59 @@ impl Jobs {
     ///
     /// # Errors
     /// As [`retry_failures`](Self::retry_failures).
-    pub async fn discard_failures(&self, filter: &FailureFilter) -> Result<u64, ClientError> {
+    pub async fn discard_failures(
+        &self,
+        filter: &FailureFilter,
+    ) -> Result<HandledCount, ClientError> {
         self.in_steps("/failures/discard", filter).await
     }
 
-    async fn in_steps(&self, route: &str, filter: &FailureFilter) -> Result<u64, ClientError> {
-        let (mut total, mut until) = (0, None::<String>);
+    async fn in_steps(
+        &self,
+        route: &str,
+        filter: &FailureFilter,
+    ) -> Result<HandledCount, ClientError> {
+        let (mut count, mut is_exact, mut until) = (0, true, None::<String>);
         loop {
-            let call = self.failures_call(Method::POST, route, filter);
-            // Without an end, a second attempt could take jobs that the first has retried, and that have died again.
-            let call = call.repeatable(until.is_some()).waiting(STEP_TIMEOUT);
-            let call = call.with(|it| it.query(&[("until", until)]));
-            let step: HandledFailures = call.json().await?;
-            (total, until) = (total + step.count, step.until);
+            let call = || {
+                let call = self.failures_call(Method::POST, route, filter);
+                call.waiting(STEP_TIMEOUT)
+                    .with(|it| it.query(&[("until", &until)]))
+            };
+            let step: HandledFailures = match call().json().await {
+                // Without an end, a second attempt could take jobs that the first has retried, and that have died again.
+                Err(error)
+                    if until.is_some()
+                        && error.retryable()
+                        && error.outcome() != Outcome::Refused =>
+                {
+                    is_exact = false;
+                    call().repeatable(true).json().await?
+                }
+                step => step?,
+            };
+            (count, until) = (count + step.count, step.until);
             if until.is_none() {
-                return Ok(total);
+                return Ok(HandledCount { count, is_exact });
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{json, peer};
+
+    #[tokio::test]
+    async fn a_total_says_that_the_response_to_a_step_was_lost() {
+        let first = json("200 OK", r#"{"count":3,"until":"a"}"#);
+        let last = json("200 OK", r#"{"count":2}"#);
+        for (lost, is_exact) in [(vec![], true), (vec![Vec::new()], false)] {
+            let (client, _) = peer([vec![first.clone()], lost, vec![last.clone()]].concat()).await;
+            let (jobs, all) = (client.jobs(&"q".parse().unwrap()), FailureFilter::default());
+            let total = jobs.retry_failures(&all).await.unwrap();
+            assert_eq!(total, HandledCount { count: 5, is_exact });
         }
     }
 }

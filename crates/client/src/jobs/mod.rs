@@ -23,7 +23,7 @@ use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
 pub use self::events::{JobEvent, JobEvents};
-pub use self::failures::FailureFilter;
+pub use self::failures::{FailureFilter, HandledCount};
 pub use self::handler::{JobOutcome, RunningJob, StopReason};
 pub use self::list::ListJobs;
 pub use self::worker::JobWorker;
