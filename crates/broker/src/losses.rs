@@ -191,7 +191,11 @@ impl Features {
         let count = partitions.iter().map(QueuePartition::unfinished).sum();
         let own = loss_rules::of_deletion(ObjectKind::Queue).map(Loss::new);
         let mut losses = Vec::from_iter(own.map(|it| it.counting(count, "messages")));
-        losses.extend(self.dead_letters.loss_outside(queue, None).await?);
+        let mut letters = self.dead_letters.loss_outside(queue, None).await?;
+        if let Some(loss) = letters.as_mut().filter(|_| queue.subscription().is_none()) {
+            loss.detail += ", unless a new queue of this name finds them there";
+        }
+        losses.extend(letters);
         Ok(losses)
     }
 

@@ -201,7 +201,9 @@ async fn pending_letters_are_counted_and_left_behind_only_by_force() {
         1
     ]);
     let deletion = dry_run(&api, "delete queue q", Value::Null).await;
-    assert_eq!(losses(&deletion)[1], lost);
+    let unless = ", unless a new queue of this name finds them there";
+    let detail = format!("{}{unless}", lost[0].as_str().unwrap());
+    assert_eq!(losses(&deletion)[1], json!([detail, 1]));
     let other = json!({"dead_letter": "other"});
     let tried = dry_run(&api, "put queue q", other.clone()).await;
     assert_eq!(losses(&tried), json!([lost]));
