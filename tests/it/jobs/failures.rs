@@ -191,3 +191,67 @@ async fn a_letter_of_a_topic_that_has_left_the_queue_holds_up_no_retry() {
     assert_eq!(take(&api, 1).await[0]["value"], 7);
     assert_eq!(in_steps(&api, "discard?limit=9", until).await, [2]);
 }
+
+#[tokio::test]
+async fn a_reset_settles_the_letters_of_the_jobs_that_it_runs_again() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    kill(&api, 4).await;
+    let expiring = json!([{"value": 4, "headers": {"job-expires": "1h"}}]);
+    api.post("/v1/topics/ai/records", expiring).await;
+    reject(&api, &take(&api, 1).await, |_| "first".into()).await;
+    let reset = async |to: &str| {
+        let moved = api.caller.put("/v1/queues/ai/offsets", json!({"to": to}));
+        moved.await.success();
+        inputs(&api, "letters=pending").await
+    };
+    assert_eq!(reset("latest").await, [4, 3, 2, 1, 0]);
+    assert_eq!(reset("2").await, [4, 1, 0]);
+
+    let again = take(&api, 3).await;
+    reject(&api, &again[..1], |_| "second".into()).await;
+    assert_eq!(inputs(&api, "letters=pending").await, [2, 4, 1, 0]);
+
+    // Other records now have the offsets of the dead ones.
+    api.delete("/v1/topics/ai?force=true").await;
+    api.caller.create("ai", json!({"partitions": 1})).await;
+    let records = Value::from_iter((10..15).map(|n| json!({"value": n})));
+    api.post("/v1/topics/ai/records", records).await;
+    take(&api, 5).await;
+    assert_eq!(reset("earliest").await, [2, 4, 1, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_discard_counts_no_job_that_a_simultaneous_retry_runs() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    kill(&api, 400).await;
+    let (retry, discard) = (format!("{FAILURES}/retry"), format!("{FAILURES}/discard"));
+    // The retry is refused if it reaches a letter that the discard has claimed.
+    let (_, discarded) = tokio::join!(
+        api.caller.post(&retry, json!({})),
+        api.post(&discard, json!({}))
+    );
+    let counts = api.get("/v1/queues/ai/job-counts").await;
+    let copies = counts["waiting"].as_u64().unwrap();
+    assert_eq!(copies + discarded["count"].as_u64().unwrap(), 400);
+    assert_eq!(api.get(FAILURES).await["count"], 0);
+}
+
+#[tokio::test]
+async fn a_filter_takes_every_second_of_24_000_jobs() {
+    let node = Node::start().await;
+    let api = Api::of(&node);
+    kill(&api, 2).await;
+    let letters = api.get("/v1/queues/ai/dead-letters").await["records"].clone();
+    let letter = |n: usize| json!({"value": n, "headers": letters[n % 2]["headers"]});
+    for _ in 0..24 {
+        let records = (0..1_000).map(letter).collect();
+        api.post("/v1/topics/ai.dead-letters/records", records)
+            .await;
+    }
+    let until = api.get(&format!("{FAILURES}?limit=1")).await["until"].clone();
+    let counts = in_steps(&api, "discard?task=mail", until).await;
+    assert_eq!(counts.iter().sum::<u64>(), 12_001);
+    assert_eq!(api.get(FAILURES).await["count"], 12_001);
+}

@@ -10,7 +10,7 @@ use super::{Group, Offsets, Refusal};
 use crate::ranges::Ranges;
 
 /// Most runs of removed letters. The group is written whole with each change of them.
-pub const REMOVED_RUNS: usize = 10_000;
+pub const REMOVED_RUNS: usize = 100_000;
 
 /// The removed letters of one dead-letter topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

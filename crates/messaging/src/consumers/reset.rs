@@ -97,7 +97,8 @@ impl Consumers {
         Ok(resets)
     }
 
-    /// Moves a queue to another position, which invalidates the tokens in flight.
+    /// Moves a queue to another position, which invalidates the tokens in flight, and settles the letters of the messages
+    /// that it delivers again.
     #[boxed]
     pub async fn reset_queue(
         &self,
@@ -132,7 +133,15 @@ impl Consumers {
                     offset: place.offset,
                 });
             }
+            // Before the reset, so that the letters of later deaths stay pending.
+            let letters = match (reset.to, reset.shift) {
+                (Some(From::Latest), 0..) => None,
+                _ => self.dead_letters.scan(queue).await?,
+            };
             self.queues.reset(queue, positions).await?;
+            if let Some(letters) = letters {
+                letters.settle_repeated(&places(&resets)).await?;
+            }
         }
         Ok(resets)
     }

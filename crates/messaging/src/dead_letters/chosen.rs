@@ -1,8 +1,11 @@
 //! Redrives and discards chosen dead letters (PROTOCOL Q10).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use super::handled::redrive_group;
 use super::headers::is_letter_of;
@@ -15,12 +18,18 @@ use crate::queues::message_error::MessageError;
 use crate::queues::record_cursor::RecordCursor;
 use crate::{FetchError, GroupError};
 use pilgrimage_core::record::StoredRecord;
+use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::{QUEUE_DISCARDED, QUEUE_REDRIVEN};
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
 use pilgrimage_engine::group::{
     Group, Offsets, REDRIVE, REMOVED_RUNS, forget_letters_from, remove_letters,
 };
 use pilgrimage_node::coordinator::{Subject, SubjectState};
+
+/// The letters of a discard whose copies are sought together, and the bytes after which no further one joins them.
+const FENCED_LETTERS: usize = 100;
+const FENCED_BYTES: usize = 1024 * 1024;
+const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct RemoveLetters {
@@ -134,25 +143,65 @@ impl DeadLetters {
         failure.map_or(Ok((sent, retries)), Err)
     }
 
-    /// Discards these letters, and returns how many were not handled before.
+    /// Discards these letters, and returns how many were neither handled before, nor sent by an unfinished redrive.
     pub(crate) async fn discard(
         &self,
         queue: &GroupName,
         letters: &[(Partition, Offset)],
     ) -> Result<usize, MessageError> {
-        let discarded = self.settle_chosen(queue, letters).await?;
+        let chosen = self.choose(queue, letters).await?;
+        let (sent, mut request) = (self.fence_chosen(queue, &chosen).await?, chosen.request);
+        request.letters.retain(|it| !sent.contains(it));
+        let (topic, starts) = (request.topic, request.starts.clone());
+        self.remove_sent(queue, topic, starts, Vec::from_iter(sent))
+            .await?;
+        let discarded = self.remove(request).await?;
         metrics::counter!(QUEUE_DISCARDED).increment(discarded as u64);
         Ok(discarded)
     }
 
-    /// The same for letters whose message is sent in another way.
+    /// Returns the letters that an unfinished redrive has sent, and keeps it from sending the others. It gives up at a
+    /// topic that takes no writes, because a discard is the remedy for a full one.
+    #[boxed]
+    async fn fence_chosen(
+        &self,
+        queue: &GroupName,
+        Chosen { topic, request }: &Chosen,
+    ) -> Result<BTreeSet<(Partition, Offset)>, MessageError> {
+        let (mut reader, mut sent) = (ChosenReader::new(self, queue, topic), BTreeSet::new());
+        let mut unread = request.letters.iter().peekable();
+        while unread.peek().is_some() {
+            let (mut letters, mut bytes) = (Vec::new(), 0);
+            while letters.len() < FENCED_LETTERS
+                && bytes < FENCED_BYTES
+                && let Some(&(partition, offset)) = unread.next()
+            {
+                let letter = reader.letter(partition, offset).await?;
+                bytes += letter.record.size();
+                letters.push((partition, letter));
+            }
+            let from = (topic, request.topic);
+            let fences = letters.iter();
+            let fences =
+                Vec::from_iter(fences.map(|it| self.fence_redrive(queue, from, it.0, &it.1)));
+            let Ok(Ok(found)) = timeout(FENCE_TIMEOUT, try_join_all(fences)).await else {
+                break;
+            };
+            let found = letters.iter().zip(found).filter(|(_, is_sent)| *is_sent);
+            sent.extend(found.map(|((partition, letter), _)| (*partition, letter.offset)));
+        }
+        Ok(sent)
+    }
+
+    /// Stores that the messages of these letters are sent in another way.
     pub(crate) async fn settle_chosen(
         &self,
         queue: &GroupName,
         letters: &[(Partition, Offset)],
-    ) -> Result<usize, MessageError> {
+    ) -> Result<(), MessageError> {
         let request = self.choose(queue, letters).await?.request;
-        Ok(self.remove(request).await?)
+        self.remove(request).await?;
+        Ok(())
     }
 
     /// Stores that a redrive has handled these letters of a topic whose logs begin at `starts`.

@@ -14,6 +14,7 @@ pub(crate) mod of_key;
 mod of_partition;
 mod pending;
 mod redrive;
+mod repeated;
 pub(crate) mod retry;
 pub(crate) mod search;
 mod settle;

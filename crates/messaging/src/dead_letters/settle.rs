@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::vec;
 
 use super::DeadLetters;
 use super::handled::HandledLetters;
@@ -44,14 +45,15 @@ impl ScannedLetter {
     }
 }
 
-/// One pass over the pending letters of a queue, in the order of a redrive.
+/// One pass over the letters of a queue that were pending when it began, in the order of a redrive.
 pub struct LetterScan {
-    letters: Arc<DeadLetters>,
+    pub(super) letters: Arc<DeadLetters>,
     queue: GroupName,
     topic: Arc<Topic>,
     handled: HandledLetters,
     chosen: Option<BTreeSet<(Partition, Offset)>>,
-    later_partitions: Range<u32>,
+    /// Each with its log start and end.
+    later_partitions: vec::IntoIter<(Partition, (Offset, Offset))>,
     partition: Partition,
     log_start: Offset,
     unread: Range<Offset>,
@@ -71,10 +73,14 @@ impl DeadLetters {
             return Ok(None);
         };
         let handled = self.handled(queue, topic.entry.id).await?;
+        let mut partitions = Vec::new();
+        for partition in (0..topic.entry.settings.partitions).map(Partition) {
+            partitions.push((partition, self.reader.bounds(&name, partition).await?));
+        }
         Ok(Some(LetterScan {
             letters: self.clone(),
             queue: queue.clone(),
-            later_partitions: 0..topic.entry.settings.partitions,
+            later_partitions: partitions.into_iter(),
             topic,
             handled,
             chosen: None,
@@ -111,10 +117,9 @@ impl LetterScan {
             if let Some(at) = self.next_chosen(at).filter(|it| *it < self.unread.end) {
                 break at;
             }
-            let Some(partition) = self.later_partitions.next().map(Partition) else {
+            let Some((partition, (start, end))) = self.later_partitions.next() else {
                 return Ok(None);
             };
-            let (start, end) = reader.bounds(topic, partition).await?;
             (self.partition, self.log_start) = (partition, start);
             self.unread = self.handled.first_open(partition, start)..end;
         };
@@ -127,6 +132,7 @@ impl LetterScan {
         self.unread.start = if at < next { next } else { self.unread.end };
         records.retain(|it| {
             is_letter_of(&self.queue, it)
+                && it.offset < self.unread.end
                 && self.next_chosen(it.offset) == Some(it.offset)
                 && !self.handled.contains(self.partition, it.offset)
         });

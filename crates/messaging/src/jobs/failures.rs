@@ -128,6 +128,10 @@ impl Jobs {
         settings: &Settings,
         query: FailureQuery,
     ) -> Result<(Vec<(Partition, Offset)>, Option<String>), JobError> {
+        if query.token.is_none() {
+            // A search by itself waits only briefly for the letters of the latest deaths.
+            self.dead_letters.await_dead(queue).await?;
+        }
         let Some(mut search) = self.search_letters(queue, settings, &query).await? else {
             return Ok((Vec::new(), None));
         };

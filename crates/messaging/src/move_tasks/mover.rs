@@ -355,9 +355,10 @@ impl<'a> Mover<'a> {
         let Some(origin) = self.origin(message) else {
             return Ok(false);
         };
+        let from = (&message.topic, self.task.topic);
         self.tasks
             .dead_letters
-            .fence_redrive(&origin, self.task.topic, message)
+            .fence_redrive(&origin, from, message.partition, &message.record)
             .await
     }
 

@@ -49,7 +49,7 @@ impl Letter {
     pub(super) fn explain(&self, error: GroupError) -> GroupError {
         match error.code() {
             Code::IdempotencyKeyReuse => self.stays("a different record was redriven in its name within the last day; retry later, or discard it"),
-            Code::OutOfOrder => unavailable(&self.name, "was claimed by a move task; if that has failed, retry in two minutes"),
+            Code::OutOfOrder => unavailable(&self.name, "was claimed by a discard or a move task; if that has failed, retry in two minutes"),
             _ => error,
         }
     }
