@@ -183,7 +183,9 @@ async fn a_restore_is_refused_while_any_node_of_an_idle_cluster_runs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_stops_at_a_missing_object_that_it_would_not_read() {
-    let site = Site::with_directory();
+    let mut site = Site::with_directory();
+    // Only `offload` uploads, so the oldest object is not one that a later upload has replaced.
+    site.upload_interval = "1h";
     let mut node = site.start("one", "").await;
     let id = node.create_cold("orders", OBJECT).await;
     node.append("orders", OBJECT..2 * OBJECT).await;
