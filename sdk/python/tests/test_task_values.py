@@ -198,6 +198,14 @@ def test_an_unpacked_keyword_with_a_hidden_type_takes_plain_json(app):
     assert kinds.submit(id=ID, items=[1]).result(wait=1) == ["UUID", "list"]
 
 
+def test_a_parameter_takes_none_if_that_is_its_default(app):
+    @app.task
+    def ship(address: int = None) -> bool:  # noqa: RUF013
+        return address is None
+
+    assert [ship.submit(address).result(wait=1) for address in (None, 7)] == [True, False]
+
+
 REFUSED = [
     (Positive, -1, "greater than 0"),
     (Json, {"a": [ID]}, "UUID would arrive as str"),

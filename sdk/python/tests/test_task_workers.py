@@ -51,7 +51,7 @@ def test_plain_http_submits_a_task_and_a_job_that_does_not_fit_is_dead_at_once(a
         return http.post(f"/v1/queues/{name}/jobs", json={"jobs": [{"value": value, "headers": headers}]}).json()["ids"][0]
 
     good = [submit({"order": str(UUID(int=255)), "digits": 3}), submit(None)]
-    bad = {"argument 'order' of task 'shorten': Invalid UUID": {"order": "17"}, "argument 'colour'": {"colour": 1}, "must be a JSON object": [1]}
+    bad = {"argument 'order' of task 'shorten': Invalid UUID": {"order": "17"}, "must be a JSON object": [1]}
     ids = [*map(submit, bad.values()), submit({}, ())]
     with working(app):
         assert [shorten.handle(id).result(TIMEOUT) for id in good] == ["0ff", "07"]
@@ -85,6 +85,21 @@ def test_in_a_deploy_no_job_dies_as_unknown_and_no_schedule_is_lost(client, name
             assert [handle.result(TIMEOUT), tick.result(TIMEOUT)] == ["reported"] * 2
     assert schedules() == [("report", "Europe/Berlin"), ("sweep", "UTC")]
     assert "does not know the task 'report'" in caplog.text
+
+
+def test_a_new_parameter_waits_for_a_new_worker_but_not_for_ever(client, name, monkeypatch):
+    old, new = Tasks(client, name, deadline=TIMEOUT), Tasks(client, name, deadline=TIMEOUT)
+    old.task(lambda: "old", name="paint", retries=0)
+    paint = new.task(lambda colour="white": colour, name="paint", retries=0)
+    handle = paint.submit("red")
+    with working(old):
+        wait_until(lambda: (handle.get().attempt or 0) > 1)
+    with working(new):
+        assert handle.result(TIMEOUT) == "red"
+    monkeypatch.setattr("pilgrimage._task_rules._SHORT_SNOOZES", 2)
+    with working(old):
+        job = client.jobs(name).get(paint.submit("blue").id, wait=TIMEOUT)
+    assert (job.state, job.attempt, job.last_error) == ("dead", 3, "argument 'colour' of task 'paint': the task has no such parameter")
 
 
 def test_an_old_worker_leaves_a_dead_letter_to_the_release_that_added_its_hook(client, name, caplog):

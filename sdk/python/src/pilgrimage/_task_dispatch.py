@@ -14,8 +14,9 @@ from ._job_info import job_id
 from ._outcomes import Reject
 from ._running_job import RunningJob, logged
 from ._task_declaration import Declaration, child_result
-from ._task_rules import DeadJob, awaits_hook, on_unknown
+from ._task_rules import DeadJob, awaits_hook, on_unknown, on_unknown_parameter
 from ._task_span import TaskSpan
+from ._task_values import UnknownParameterError
 from ._transport import log
 
 CURRENT_JOB: ContextVar[RunningJob] = ContextVar("pilgrimage_job")
@@ -53,6 +54,9 @@ class Dispatch:
         try:
             bound = task.values.bind(task.values.decode(job.value))
         except TypeError as error:
+            if isinstance(error, UnknownParameterError) and (snooze := on_unknown_parameter(job.attempt, job.failures)):
+                self._warn(str(error), job)
+                raise snooze from None
             raise logged(job._attempt, Reject(str(error))) from None
         job._attempt.runs_task, job._attempt.decode_result = True, self._child_result
         return self._call(job, task.name, task.function, bound.args, bound.kwargs, task.values.encode_result)
@@ -75,10 +79,13 @@ class Dispatch:
         return self._call(letter, f"{task.name}.on_dead", task.rules.on_dead, (dead,), {}, lambda _: None)
 
     def _unknown(self, what: str, task: str, job: RunningJob) -> Exception:
+        self._warn(f"this worker does not know {what} {task!r}", job)
+        return on_unknown(task, job.attempt, job.failures)
+
+    def _warn(self, cause: str, job: RunningJob) -> None:
         if self._warned_at + _WARNING_INTERVAL <= (now := time.monotonic()):
             self._warned_at = now
-            log.warning("this worker does not know %s %r, so job %s waits for another worker", what, task, job.id)
-        return on_unknown(task, job.attempt, job.failures)
+            log.warning("%s, so job %s waits for another worker", cause, job.id)
 
     def _call(self, job: RunningJob, name: str, function: Function, args: tuple[Any, ...], kwargs: dict[str, Any], encode: Callable[[object], object]) -> object:
         async def later(start: Callable[[], Awaitable[object]]) -> object:

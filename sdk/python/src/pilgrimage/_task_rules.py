@@ -112,6 +112,11 @@ def on_unknown(task: str, attempt: int, failures: int) -> Snooze | Retry:
     return Snooze(min(max(attempt - _SHORT_SNOOZES, 1) * _SNOOZE_STEP, _MAX_SNOOZE))
 
 
+def on_unknown_parameter(attempt: int, failures: int) -> Snooze | None:
+    """A new worker may have submitted the job, and then gets it within a minute. After that, the argument counts as a mistake."""
+    return Snooze(_SNOOZE_STEP) if attempt - failures <= _SHORT_SNOOZES else None
+
+
 def awaits_hook(headers: Mapping[str, object], attempt: int) -> bool:
     """Whether a worker without a hook leaves a dead letter to others. A deploy may have added the hook, or removed it."""
     return headers.get(ON_DEAD_HEADER) == "true" and attempt <= _HOOK_ATTEMPTS

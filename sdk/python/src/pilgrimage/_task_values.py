@@ -35,6 +35,10 @@ _SCALARS = (str, int, float, bool, type(None))
 _UNSET = "$unset"
 
 
+class UnknownParameterError(TypeError):
+    """A job has an argument that this version of its task does not take."""
+
+
 def signature_of(function: Callable[..., object]) -> inspect.Signature:
     # In the default format, a name that is not defined yet would raise.
     return inspect.signature(function, annotation_format=Format.FORWARDREF)
@@ -151,6 +155,8 @@ class Values:
         self._rest = next((parameter.name for parameter in parameters if parameter.kind is Parameter.VAR_KEYWORD), None)
         self._star = next((parameter.name for parameter in parameters if parameter.kind is Parameter.VAR_POSITIONAL), None)
         self._named = {parameter.name for parameter in parameters} - {self._rest}
+        # `limit: int = None` takes its own default.
+        self._optional = {parameter.name for parameter in parameters if parameter.default is None}
         self.required = [parameter.name for parameter in parameters if parameter.default is Parameter.empty and parameter.name not in (self._rest, self._star)]
 
     def _resolve(self, annotation: object) -> _Hint:
@@ -179,7 +185,7 @@ class Values:
         if name in self._named:
             return self._hints[name]
         if self._rest is None:
-            raise TypeError("the task has no such parameter")
+            raise UnknownParameterError(self.misfit(name, "the task has no such parameter"))
         hint = self._hints[self._rest]
         if typing.get_origin(hint.type) is typing.Unpack:
             return self._resolve(typing.get_type_hints(typing.get_args(hint.type)[0], format=Format.FORWARDREF).get(name, Any))
@@ -208,7 +214,7 @@ class Values:
 
     def _encode_one(self, name: str, value: object, all_unset: Unset) -> Any:
         hint = self._hint(name)
-        if type(value) in _SCALARS and hint.type in (type(value), Any):
+        if (type(value) in _SCALARS and hint.type in (type(value), Any)) or (value is None and name in self._optional):
             return value
         if hint.type is Any and (copy := _copy_of_json(value)) is not None:
             return copy
@@ -235,10 +241,15 @@ class Values:
         for name, plain in given.items():
             if name == _UNSET:
                 continue
+            if plain is None and name in self._optional:
+                arguments[name] = None
+                continue
             try:
                 arguments[name] = _convert(plain, list) if name == self._star and self._hints[name].type is Any else self._hint(name).convert(plain)
                 if _UNSET in given:
                     mark_unset(arguments[name], name, msgspec.convert(given[_UNSET], Unset))
+            except UnknownParameterError:
+                raise
             except Exception as error:
                 raise TypeError(self.misfit(name, error)) from None
         if missing := [name for name in self.required if name not in arguments]:
