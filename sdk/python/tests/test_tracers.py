@@ -1,6 +1,9 @@
 """Calls share requests under real tracers, and each record has the trace of its own call. Tracers patch libraries for good, so each has its own program."""
 
 import http.client
+import sys
+from types import ModuleType
+from unittest.mock import MagicMock
 
 import pytest
 from pilgrimage import Client
@@ -56,6 +59,30 @@ def test_a_shared_request_gives_no_record_the_trace_of_another(relay, client, na
     assert ([len(request.body["jobs"]) for request in relay.seen], len({record.value for record in records})) == ([3], 3)
     for record in records:
         assert record.headers.get("traceparent", "")[3:35] == (record.value or "")
+
+
+@pytest.mark.parametrize("rate, flags", [("1", "-01"), ("0", "-00"), ("None", "")])
+def test_a_record_has_sentrys_trace_only_if_sentry_traces(node, client, name, rate, flags):
+    program = SENTRY.replace("traces_sample_rate=1", f"traces_sample_rate={rate}") + "with traced():\n    Client(url).publish(name, 1)"
+    run("from contextlib import contextmanager" + program, node.url, name)
+    assert [record.headers.get("traceparent", "")[-3:] for record in client.read(name)] == [flags]
+
+
+@pytest.mark.parametrize("module", [ModuleType("sentry_sdk"), MagicMock()], ids=["being imported", "mocked"])
+def test_no_write_fails_for_a_sentry_that_cannot_trace(client, name, monkeypatch, module):
+    monkeypatch.setitem(sys.modules, "sentry_sdk", module)
+    client.publish(name, 1)
+    assert [record.headers for record in client.read(name)] == [{}]
+
+
+def test_a_record_without_space_for_the_trace_is_stored_without_it(node, client, name):
+    program = """
+with traced(), Client(url) as client, client.producer(name) as producer:
+    for count in (63, 64):
+        producer.send(1, headers={f"h{n}": "v" for n in range(count)})
+"""
+    run("from contextlib import contextmanager" + SENTRY + program, node.url, name)
+    assert [(len(record.headers), "traceparent" in record.headers) for record in client.read(name)] == [(64, True), (64, False)]
 
 
 @pytest.mark.parametrize("shared", [False, True])

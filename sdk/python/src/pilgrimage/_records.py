@@ -17,7 +17,7 @@ import msgspec
 from . import _wire
 from ._raw_values import RAW_BYTES_MIN, BinaryRecord, Serialised, json_size, split
 from ._time import Duration, duration_text, epoch_ms, time_text
-from ._trace import current_trace
+from ._trace import TRACE_HEADERS, current_trace
 
 
 class _Tombstone(enum.Enum):
@@ -92,6 +92,7 @@ class Delayed(Record):
 
 
 _BINARY = (bytes, bytearray, memoryview)
+_MAX_HEADERS = 64
 _encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
 # Python gives a file name or an argument that is not UTF-8 such a character for each bad byte.
 _ESCAPED_BYTE = re.compile("(?<![\ud800-\udbff])[\udc80-\udcff]")
@@ -183,8 +184,8 @@ def _parts(value: object, options: RecordOptions, encode: bool) -> tuple[bytes |
 
 
 def _joined(raw: bytes | None, fields: bytes, rest: _wire.NewRecord, trace: dict[str, str] | None) -> Serialised:
-    if trace and all(str(name).lower() not in ("traceparent", "tracestate") for name, _ in rest.get("headers", ())):
-        rest = {**rest, "headers": [*rest.get("headers", ()), *map(list, trace.items())]}
+    if trace and len(own := rest.get("headers", ())) + len(trace) <= _MAX_HEADERS and all(str(name).lower() not in TRACE_HEADERS for name, _ in own):
+        rest = {**rest, "headers": [*own, *map(list, trace.items())]}
     text = b"{%b,%b" % (fields, to_json(rest)[1:]) if rest else b"{%b}" % fields
     return text if raw is None else BinaryRecord(raw, text[1:])
 

@@ -1,11 +1,14 @@
 """W3C Trace Context, from OpenTelemetry if it is installed, or else from Sentry if the program uses it."""
 
+import re
 import sys
 from collections.abc import Iterable
 from importlib import import_module
 from typing import Any
 
 TRACE_HEADERS = ("traceparent", "tracestate")
+# With tracing off, it lacks the last part. To call that "not sampled" would turn off the tracing of the record's consumers.
+_SENTRY_TRACE = re.compile(r"([0-9a-f]{32}-[0-9a-f]{16})-([01])")
 
 try:
     _propagate: Any = import_module("opentelemetry.propagate")
@@ -25,10 +28,13 @@ def current_trace() -> dict[str, str]:
 
 
 def _sentry_trace() -> dict[str, str]:
-    if (sentry := sys.modules.get("sentry_sdk")) is None or sentry.get_current_span() is None or not (own := sentry.get_traceparent()):
+    sentry: Any = sys.modules.get("sentry_sdk")
+    try:
+        own = sentry and sentry.get_current_span() and _SENTRY_TRACE.fullmatch(str(sentry.get_traceparent()))
+    except AttributeError:
+        # Another thread is still importing it.
         return {}
-    trace, span, *sampled = own.split("-")
-    return {"traceparent": f"00-{trace}-{span}-{'01' if sampled == ['1'] else '00'}"}
+    return {"traceparent": f"00-{own[1]}-0{own[2]}"} if own else {}
 
 
 class RecordTrace:
