@@ -168,6 +168,24 @@ def test_an_exit_reports_what_it_cannot_send(name, retry_for, message):
         assert message in run(program, url, name).stderr
 
 
+def test_a_close_in_a_finalizer_does_not_wait_for_the_write_of_a_daemon_thread(name):
+    program = """
+import socket
+silent = socket.create_server(("127.0.0.1", 0))
+client = Client(f"http://127.0.0.1:{silent.getsockname()[1]}", close_timeout=None)
+threading.Thread(target=client.publish, args=(name, 1), daemon=True).start()
+connection, _ = silent.accept()
+
+class Service:
+    def __del__(self):
+        client.close()
+        print(sys.is_finalizing())
+
+service = Service()
+"""
+    assert run(program, "", name).stdout == "True\n"
+
+
 def test_a_signal_handler_can_flush_in_the_middle_of_a_send(node, client, name):
     program = """
 producer, flushes, sent = Client(url).producer(name), 0, 0

@@ -43,9 +43,9 @@ def halt_if_inherited() -> None:
 
 
 def can_block() -> bool:
-    """gevent runs signal handlers in its hub, which must not wait."""
+    """gevent runs signal handlers in its hub, which must not wait. Once the interpreter finalizes, no other thread runs again."""
     hub = sys.modules.get("gevent.hub")
-    return hub is None or not isinstance(hub.getcurrent(), hub.Hub)
+    return not sys.is_finalizing() and (hub is None or not isinstance(hub.getcurrent(), hub.Hub))
 
 
 def _interrupt_inherited() -> None:
