@@ -1,6 +1,7 @@
 """What both clients do on the wire: proxies, idle connections, timeouts and large bodies."""
 
 import asyncio
+import gzip
 import inspect
 import socket
 import ssl
@@ -88,12 +89,12 @@ def test_a_local_node_is_reached_whatever_the_proxy_variables(node, calls, envir
 
 
 def test_no_proxy_names_hosts_domains_and_ports(environment):
-    environment(ALL_PROXY="proxy.test", NO_PROXY="fd00::/8, fd00::1, .inner.test, node.test:81")
-    nodes = ["http://[fd00::1]:8080", "https://a.inner.test", "http://node.test:81", "http://node.test:82"]
-    assert [route.proxy for route in Access(nodes, None, None, None, None).routes.values()] == [None, None, None, ("proxy.test:80", {})]
+    environment(ALL_PROXY="proxy.test", NO_PROXY="fd00::/8, fd00::1, 192.0.2.1/32, .inner.test, node.test:81")
+    nodes = ["http://[fd00::1]:8080", "http://192.0.2.1:8080", "https://a.inner.test", "http://node.test:81", "http://node.test:82"]
+    assert [route.proxy for route in Access(nodes, None, None, None, None).routes.values()] == [None, None, None, None, ("proxy.test:80", {})]
 
 
-@pytest.mark.parametrize("exempt, is_direct", [("localhost, *", True), ("http://node.test", True), ("http://node.test:81", True), ("https://node.test", False)])
+@pytest.mark.parametrize("exempt, is_direct", [("localhost, *", True), ("http://node.test", True), ("http://node.test:81", True), ("http://node.test:81/", True), ("https://node.test", False)])
 def test_no_proxy_can_have_a_star_or_a_scheme(environment, exempt, is_direct):
     environment(ALL_PROXY="proxy.test", NO_PROXY=exempt)
     assert (Access(["http://node.test:81"], None, None, None, None).routes["http://node.test:81"].proxy is None) == is_direct
@@ -135,6 +136,29 @@ def test_tls_goes_through_a_tunnel_and_trusts_the_authorities_of_the_environment
     assert len(heads) == 2, "each client keeps its connection"
     for head in heads:
         assert head.startswith("connect node.test:443 ") and head.count("authorization:") == head.count("proxy-authorization:") == 1
+
+
+def test_the_name_of_a_file_is_no_tls_context(calls):
+    with pytest.raises(TypeError, match="create_default_context"):
+        calls("https://localhost", tls="ca.pem")
+
+
+def test_a_gateway_may_send_interim_responses_and_spell_its_encoding_in_any_way(calls):
+    class Handler(StreamRequestHandler):
+        def handle(self):
+            while line := self.rfile.readline():
+                b"".join(iter(self.rfile.readline, b"\r\n"))
+                body = gzip.compress(b'{"name":"%b"}' % line.split()[1].rpartition(b"/")[2])
+                self.wfile.write(b"HTTP/1.1 102 Processing\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n")
+                self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Encoding: GZIP \r\nContent-Length: %d\r\n\r\n%b" % (len(body), body))
+
+    with ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            steps = [lambda client: client.topics.describe("first"), lambda client: client.topics.describe("second")]
+            assert calls(f"http://127.0.0.1:{server.server_address[1]}", *steps, retry_for=0) == {"name": "second"}
+        finally:
+            server.shutdown()
 
 
 def test_a_connection_that_was_closed_while_idle_costs_no_attempt(calls):

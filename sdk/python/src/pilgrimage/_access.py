@@ -57,8 +57,9 @@ def _route(node: str) -> Route:
     # A proxy from the environment cannot reach a local node.
     proxies = {} if is_local(node) else getproxies()
     setting = proxies.get(url.scheme) or proxies.get("all")
-    # urllib knows neither a star among other entries nor an entry with a scheme.
-    is_exempt = {"*", f"{url.scheme}://{url.netloc}", f"{url.scheme}://{url.hostname}"} & {entry.strip() for entry in proxies.get("no", "").split(",")}
+    # urllib knows neither a star among other entries, nor an entry that is a URL or a network of one address.
+    own = {"*", f"{url.scheme}://{url.netloc}", f"{url.scheme}://{url.hostname}", f"{url.hostname}/32"}
+    is_exempt = own & {entry.strip().rstrip("/") for entry in proxies.get("no", "").split(",")}
     if not setting or is_exempt or proxy_bypass(url.netloc) or proxy_bypass(url.hostname or ""):
         return Route(url, None)
     proxy = urlsplit(setting if "://" in setting else f"http://{setting}")
@@ -79,6 +80,9 @@ class Access:
     def __init__(self, nodes: list[str], token: str | None, user: str | None, password: str | None, tls: ssl.SSLContext | None) -> None:
         if (user is None) != (password is None) or (user is not None and token is not None):
             raise ValueError("pass either token, or both user and password")
+        # gevent and truststore replace the class, so `isinstance` would refuse contexts that work.
+        if tls and not hasattr(tls, "wrap_socket"):
+            raise TypeError(f"tls must be an SSLContext, as from ssl.create_default_context(cafile=FILE), not {type(tls).__name__}")
         self.headers = {"pilgrimage-values": "exact", "user-agent": "pilgrimage-python"}
         if token is not None:
             # The HTTP library's own error would quote the token.

@@ -32,7 +32,17 @@ _MAX_IDLE = 32
 _FAILURES = (OSError, HTTPException, EOFError, zlib.error)
 
 
+class _FinalResponse(HTTPResponse):
+    def begin(self) -> None:
+        """`http.client` skips only status 100. After another interim response, the next request would get this one's final response."""
+        super().begin()
+        while self.status < 200:
+            self.headers = None  # type: ignore[assignment]
+            super().begin()
+
+
 class _Connection(HTTPConnection):
+    response_class = _FinalResponse
     is_shared, idle_since = False, 0.0
 
     def putheader(self, header: str | bytes, *values: Any) -> None:
@@ -114,7 +124,7 @@ class _Exchange:
                 connection.connect()
             self._is_sent = True
             self._body = body = _send(access, connection, request)
-        self.response = Response(request, body.status, [(name.lower(), value) for name, value in body.headers.raw_items()])
+        self.response = Response(request, body.status, [(name.lower(), value.rstrip(" \t")) for name, value in body.headers.raw_items()])
 
     def __enter__(self) -> None:
         pass
@@ -139,7 +149,7 @@ class _Exchange:
         assert self._body is not None
         with self:
             content = self._body.read()
-            self.response.content = gzip.decompress(content) if self.response.headers.get("content-encoding") == "gzip" else content
+            self.response.content = gzip.decompress(content) if self.response.headers.get("content-encoding", "").lower() == "gzip" else content
         self._end(is_complete=True)
         return self.response
 
