@@ -2,10 +2,10 @@ import { PilgrimageError } from "./errors.js";
 import { onAbort } from "./signals.js";
 import { after } from "./time.js";
 
-/** How long a request may wait for its turn, and the error that it then gets. */
-interface WaitLimit {
+/** How much longer a request may wait for its turn, and the error that it then gets. */
+export interface WaitLimit {
   timeout(): number;
-  error(): Error;
+  error(capacity: number): Error;
 }
 
 /** Lets requests pass in turn, while the weights of the open ones add up to less than its capacity. */
@@ -21,8 +21,8 @@ export class Gate {
     try {
       return await request();
     } catch (error) {
-      // In an outage, the others must not use up their retries one after another.
-      if (error instanceof PilgrimageError && error.retryable) for (const caller of this.#queued) caller.fail(error);
+      // In an outage, the others must not use up their retries one after another. Those with a limit count their wait themselves.
+      if (!limit && error instanceof PilgrimageError && error.retryable) for (const caller of this.#queued) caller.fail(error);
       throw error;
     } finally {
       this.#open -= weight;
@@ -36,10 +36,15 @@ export class Gate {
   #queue(signal: AbortSignal | undefined, weight: number, limit: WaitLimit | undefined): Promise<void> {
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
+      let cancel: (() => void) | undefined;
       const leave = () => (this.#queued.delete(caller), unfollow?.(), cancel?.());
       const caller = { enter: () => (leave(), (this.#open += weight), resolve()), fail: (error: unknown) => (leave(), reject(error)) };
       const unfollow = signal && onAbort(signal, () => caller.fail(signal.reason));
-      const cancel = limit && after(limit.timeout(), () => caller.fail(limit.error()));
+      // A timer also counts the time in which the process is frozen, so the limit is asked again.
+      const watch = (own: WaitLimit): void => {
+        cancel = after(own.timeout(), () => (own.timeout() > 0 ? watch(own) : caller.fail(own.error(this.capacity))));
+      };
+      if (limit) watch(limit);
       this.#queued.add(caller);
     });
   }

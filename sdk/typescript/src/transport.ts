@@ -4,7 +4,6 @@ import { concat, isBytes, toBytes, toText } from "./bytes.js";
 import { compress, isLoopback } from "./compression.js";
 import { connectionError, NotFoundError, PilgrimageError, responseError, UnavailableError } from "./errors.js";
 import { isEventStream } from "./event_stream.js";
-import { Gate } from "./gate.js";
 import { IN_WORKERD } from "./host.js";
 import { type HttpRequest, type HttpResponse, isSignalOfHost } from "./http.js";
 import { chooseHttp, type HttpChoice } from "./http_choice.js";
@@ -12,6 +11,7 @@ import { stringify } from "./json.js";
 import { hasLines, Lines } from "./lines.js";
 import { onlyOptions, timeLimit } from "./options.js";
 import { PendingWrites } from "./pending_writes.js";
+import { Permits } from "./permits.js";
 import { isSpoilt, parseResponse, RAW_VALUES, RecordList, refusesRawValues } from "./raw_values.js";
 import { EXACT_VALUES } from "./records.js";
 import { onAbort } from "./signals.js";
@@ -103,8 +103,6 @@ const RAW_PAGES = { ...EXACT_VALUES, accept: `${RAW_VALUES}, application/json` }
 const NO_BODY = new Uint8Array();
 const BACKOFF_MIN = 50;
 const BACKOFF_MAX = 2000;
-/** Each takes a connection, of which a proxy such as nginx admits 512 by default. */
-const SHORT_REQUESTS_MAX = 100;
 
 /**
  * Long polls and streams would keep a permit from short requests, and what has its own timeout keeps a lock or a session alive.
@@ -168,7 +166,7 @@ export class Transport {
   readonly #http: HttpChoice;
   readonly #timeout: number;
   readonly #compress: boolean;
-  readonly #permits = new Gate(SHORT_REQUESTS_MAX);
+  readonly #permits = new Permits();
   /** The node in use. Any node serves any request, so it changes only after a failure. */
   #current = 0;
   #refusesRawValues = false;
@@ -282,6 +280,7 @@ export class Transport {
     const timeLeft = () => (call.deadline ?? Infinity) - performance.now();
     let node = this.#current;
     let uncertain = false;
+    let lastError: PilgrimageError | undefined;
     let silences = 0;
     let isRaw = format["content-type"] === RAW_VALUES || call.headers?.accept === RAW_PAGES.accept;
     const giveUpRawValues = async () => {
@@ -292,9 +291,9 @@ export class Transport {
     };
     const limit = {
       timeout: () => Math.min(Math.max(retryFor, this.#timeout) - stopwatch.elapsed(), timeLeft()),
-      error: () => {
-        const message = `${method} ${this.url}${path}: timed out behind the ${SHORT_REQUESTS_MAX} requests that this client has in flight`;
-        return new UnavailableError(message, { code: "timeout", outcome: uncertain ? "unknown" : "refused", retryable: true });
+      error: (capacity: number) => {
+        const message = `${method} ${this.url}${path}: timed out behind the ${capacity} requests that this client has in flight`;
+        return lastError ?? new UnavailableError(message, { code: "timeout", outcome: "refused", retryable: true });
       },
     };
     for (let attempt = 1; ; attempt++) {
@@ -311,7 +310,10 @@ export class Transport {
         const timeout = Math.min(Math.min(call.timeout ?? Infinity, this.#timeout) + (call.wait ?? 0), share);
         return await this.#attempt(`${method} ${url}${path}`, url + path + queryString(call.query), { method, headers, body }, call, timeout);
       };
-      const permitted = needsPermit(call) ? () => this.#permits.pass(ask, call.signal, 1, limit) : ask;
+      const permitted = () => {
+        if (!needsPermit(call)) return ask();
+        return lastError ? this.#permits.retry(ask, call.signal, limit) : this.#permits.firstAttempt(path, ask, call.signal, limit);
+      };
       let reply = await (call.inTurn ? call.inTurn(permitted) : permitted());
       if (isRaw && !(reply instanceof PilgrimageError) && reply.status === 200 && isSpoilt(reply.body)) {
         this.#refusesRawValues = true;
@@ -348,6 +350,7 @@ export class Transport {
         node = next;
       }
       if (givesUp) throw error;
+      lastError = error;
       await sleep(pause, call.signal);
       if (!uncertain) call.onRefusal?.();
     }
