@@ -237,7 +237,7 @@ class Values:
         given = {} if value is None or value is TOMBSTONE else value
         if not isinstance(given, dict):
             raise TypeError(f"the arguments of task {self._task!r} must be a JSON object, not a value of type {type(given).__name__}")
-        arguments = {}
+        arguments: dict[str, Any] = {}
         for name, plain in given.items():
             if name == _UNSET:
                 continue
