@@ -236,6 +236,8 @@ def generate(seed: int) -> list[Step]:
     [it for it in steps if it.name == "run_flows"][-2].arguments["kills"] = nodes == 1 or seed % 3 == 0
     tools = Random(f"job tools {seed}")
     insert(steps, [("run_job_now", {}), ("retry_failures", {}), ("run_job_now", {})], tools.choice(QUEUES), tools)
+    discards = Random(f"discards {seed}")
+    insert(steps, [("discard_failures", {}), ("redrive", {"which": None})], discards.choice(QUEUES), discards)
     # Queues hold most compactions up, unless they are forced.
     for it in steps:
         if it.name == "compact":

@@ -1,5 +1,6 @@
 """The dead letters of one queue name. They outlive the queue."""
 
+import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import takewhile
@@ -19,12 +20,30 @@ class Letter:
     records: list[Record]
     has_contents: bool
     written_at: float
+    # The topic and the position of its message.
+    origin: tuple[str, Position]
     # A newer letter of its record has followed.
     is_outdated: bool = False
     is_pending: bool = True
     is_discarded: bool = False
     # It was certainly redriven, or deleted or moved out of its SQS queue.
     has_left: bool = False
+
+
+@dataclass
+class Reset:
+    topic: str
+    # By partition.
+    starts: dict[int, int]
+    ended_at: float
+
+    def settles(self, letter: Letter) -> bool:
+        topic, (partition, offset) = letter.origin
+        return topic == self.topic and self.starts.get(partition, math.inf) <= offset and letter.written_at <= self.ended_at
+
+
+def origin_of(seen: Seen) -> tuple[str, Position]:
+    return seen.headers["dead-letter-topic"], Position(int(seen.headers["dead-letter-partition"]), int(seen.headers["dead-letter-offset"]))
 
 
 class Letters:
@@ -40,6 +59,7 @@ class Letters:
         # The copies that move tasks have made, and whether a task may have made more.
         self.moved: list[Seen] = []
         self.may_be_moving = False
+        self.resets: list[Reset] = []
 
     def observe(self, topic: str, read: list[Seen], queue: Queue) -> None:
         """Takes in all letters of this queue in a dead-letter topic."""
@@ -48,8 +68,8 @@ class Letters:
         require(not lost, "dead letters disappeared", queue.name, lost)
         for seen in read:
             if (topic, seen.position) not in self.stored:
-                letter = Letter(topic, seen.position, self.identify(seen), "id" in seen.headers, seen.timestamp / 1000)
-                letter.is_pending = "dead-letter-first" not in seen.headers
+                letter = Letter(topic, seen.position, self.identify(seen), "id" in seen.headers, seen.timestamp / 1000, origin_of(seen))
+                letter.is_pending = "dead-letter-first" not in seen.headers and not any(it.settles(letter) for it in self.resets)
                 if letter.is_pending and isinstance(queue, Subscription):
                     for older in self.stored.values():
                         older.is_outdated |= older.records == letter.records
@@ -58,10 +78,10 @@ class Letters:
                 queue.handled.update(letter.records)
 
     def identify(self, seen: Seen) -> list[Record]:
-        log = self.logs[seen.headers["dead-letter-topic"]]
+        topic, origin = origin_of(seen)
+        log = self.logs[topic]
         if "id" in seen.headers:
             return [log.identify(seen)]
-        origin = Position(int(seen.headers["dead-letter-partition"]), int(seen.headers["dead-letter-offset"]))
         records = [it for it in log if it.position == origin or self.origins.get(it, set()) & {origin, None}]
         records = records or [it for it in log if it.redriven or not it.position]
         require(log.was_untiered or any(it.removable or it.may_have_moved for it in records), "a dead letter lacks its contents", seen, records)
@@ -90,6 +110,13 @@ class Letters:
             for record in letter.records:
                 record.redriven.setdefault(queue.name, since)
                 record.only_copy = None
+
+    def settle_repeated(self, topic: str, starts: dict[int, int], queue: Queue, now: float) -> None:
+        """A reset delivers the messages from these offsets on again, so no redrive owes them."""
+        reset = Reset(topic, starts, now)
+        self.resets.append(reset)
+        for letter in filter(reset.settles, self.listed(queue)):
+            letter.is_pending = False
 
     def leave_behind(self, queue: Queue) -> None:
         """The queue changes its dead-letter topic, so letters that a redrive passed over stay in the old one. See `Rule.LEFT_BEHIND`."""

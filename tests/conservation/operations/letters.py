@@ -3,6 +3,7 @@
 import math
 import time
 from collections import Counter
+from urllib.parse import quote
 
 from drivers.http import Refused
 from drivers.waiting import NotYet, eventually, expect
@@ -141,6 +142,30 @@ def discard(world: World, queue: str, which: int) -> None:
     read_letters(world, queue)
     letter = pick([it for it in world.letters[queue].listed(world.queue(queue)) if it.is_pending], which)
     discard_letters(world, queue, [letter])
+
+
+@operation(0, queue=QUEUES, which=PERCENTS)
+def discard_failures(world: World, queue: str, which: int) -> object:
+    """Discards the letters of one key. Later redrives must send none of them, and all others."""
+    model, letters = world.queue(queue), world.letters[queue]
+    if world.transactions or not model.settings["dead_letter"]:
+        raise Skip
+    finish_move(world, queue)
+    make_letters(world, queue, 6)
+    listed = letters.listed(model)
+    # Of a letter that a redrive has passed, or that lacks its contents, the model cannot tell whether the filter takes it.
+    unclear = {record.key for it in listed if not (it.is_pending and it.has_contents) for record in it.records}
+    key = pick(sorted({record.key for it in listed for record in it.records if record.key and record.key not in unclear}), which)
+    result = world.http.once("POST", f"{world.path(queue)}/failures/discard?key={quote(key)}")
+    chosen = [it for it in listed if it.records[0].key == key]
+    read_letters(world, queue)
+    later = [it for it in letters.listed(model)[len(listed) :] if it.records[0].key == key]
+    require(len(chosen) <= result["count"] <= len(chosen) + len(later), "a discard has miscounted its letters", queue, result, chosen)
+    for letter in chosen:
+        letter.is_pending, letter.is_discarded = False, True
+    for letter in later:
+        letter.is_pending = False
+    return key, result
 
 
 def discard_letters(world: World, queue: str, letters: list[Letter]) -> None:

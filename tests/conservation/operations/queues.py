@@ -175,9 +175,10 @@ def reset_queue(world: World, queue: str, to: str | int) -> None:
     model = world.queue(queue)
     topic = max(model.topics)
     start = world.start(topic, to)
-    world.http.call("PUT", f"{world.path(queue)}/offsets", {"topic": topic, "to": start_text(start)})
+    moved = world.http.call("PUT", f"{world.path(queue)}/offsets", {"topic": topic, "to": start_text(start)})
     model.start_at(topic, start, time.time())
     if start != "latest":
+        world.letters[queue].settle_repeated(topic, {it["partition"]: it["after"] for it in moved["offsets"]}, model, time.time())
         # A dying message that is delivered again needs no letter.
         world.letters[queue].due -= set(world.log(topic))
 
