@@ -108,9 +108,13 @@ pub(super) struct Header {
     distinct: BTreeSet<Vec<u8>>,
 }
 
+/// A lone cell keeps its case, because a value is too easily taken for the name of its only column.
 fn folded(row: &Row) -> impl Iterator<Item = Vec<u8>> {
-    let cells = row.fields[..row.width()].iter();
-    cells.map(|cell| cell.trim_ascii().to_ascii_lowercase())
+    let cells = &row.fields[..row.width()];
+    cells.iter().map(move |cell| match cells.len() {
+        1 => cell.trim_ascii().to_vec(),
+        _ => cell.trim_ascii().to_ascii_lowercase(),
+    })
 }
 
 impl Header {

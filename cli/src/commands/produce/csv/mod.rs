@@ -428,6 +428,9 @@ mod tests {
         let items = all(Csv::default(), b"id,b\n1,2\n,\n\"ID\",b ,\nb,b\n").unwrap();
         let objects: String = items.into_iter().map(|(_, object)| object).collect();
         assert_eq!(objects, r#"{"id":"1","b":"2"}{"id":"b","b":"b"}"#);
+        let items = all(Csv::default(), b"state\nok\nState\nstate\n").unwrap();
+        let objects: String = items.into_iter().map(|(_, object)| object).collect();
+        assert_eq!(objects, r#"{"state":"ok"}{"state":"State"}"#);
     }
 
     #[test]
