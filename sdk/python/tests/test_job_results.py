@@ -60,6 +60,12 @@ def test_ordinary_values_are_stored_as_progress_and_as_a_result(client, name, wo
     assert (job.progress, job.result, job.result_error) == (stored, stored, None)
 
 
+def test_progress_with_a_file_name_that_is_not_utf8_fails_no_job(client, name, work):
+    with running(work, lambda job: job.progress({"file": "M\udcfcller"}) and "done"):
+        job = client.jobs(name).get(client.jobs(name).submit(1), wait=TIMEOUT)
+    assert (job.progress, job.result, job.attempt) == ({"file": "M\ufffdller"}, "done", 1)
+
+
 @pytest.mark.parametrize("is_coroutine", [False, True])
 def test_a_result_that_cannot_be_stored_is_replaced_by_the_reason(client, name, work, caplog, is_coroutine):
     client.topics.create(f"{name}.results", max_record_bytes=1000)

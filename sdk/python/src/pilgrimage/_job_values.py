@@ -1,6 +1,6 @@
 """The JSON of a job's progress and result, which also takes the types that handlers commonly return."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import fields, is_dataclass
 from datetime import date, time
 from decimal import Decimal
@@ -11,12 +11,12 @@ from uuid import UUID
 from ._records import to_json
 
 
-def output_json(value: object) -> bytes:
+def output_json(value: object, encode: Callable[[object], bytes] = to_json) -> bytes:
     try:
-        return to_json(value)
+        return encode(value)
     except TypeError:
         # The encoder's own hook would not see the keys of a dict.
-        return to_json(_plain(value))
+        return encode(_plain(value))
 
 
 def _plain(value: object) -> object:

@@ -104,9 +104,14 @@ def to_json(value: object) -> bytes:
         return text.encode()
     except UnicodeEncodeError:
         if found := _ESCAPED_BYTE.search(text):
-            raise ValueError(f"the text has the escaped byte {found[0]!a}, which JSON cannot hold; pass bytes, as from os.fsencode") from None
-        # What remains is half of an emoji that was cut. As an escape, it is replaced by the node.
-        return text.encode(errors="backslashreplace")
+            raise ValueError(f"the text has the escaped byte {found[0]!a}, which JSON cannot hold; replace it, or pass bytes, as from os.fsencode") from None
+        # What remains is half of an emoji that was cut.
+        return to_lossy_json(value)
+
+
+def to_lossy_json(value: object) -> bytes:
+    """A lone surrogate becomes an escape, which the node replaces."""
+    return _encode(value).encode(errors="backslashreplace")
 
 
 def _exact(what: str, text: str) -> bytes:

@@ -21,7 +21,7 @@ from ._job_info import job_id
 from ._job_spawns import CHILDREN_HEADER, PARENT_HEADER, Call, Spawn, spawn_fields
 from ._job_values import output_json
 from ._outcomes import Outcome, Reject
-from ._records import Message, decode_message
+from ._records import Message, decode_message, to_lossy_json
 from ._stacks import present_traceback
 from ._thread_calls import THREAD_CALLS
 from ._transport import log
@@ -264,7 +264,8 @@ class RunningJob(Message):
 
         Await it in a coroutine, and only call it in a thread. It waits only while 1 MiB is unsent, and raises `JobStopped` once the handler must stop.
         """
-        self._attempt.add(output_json(value))
+        # It is only shown, so a file name that is not UTF-8 must not fail the job.
+        self._attempt.add(output_json(value, to_lossy_json))
         # The second limit bounds a coroutine that does not await.
         self._attempt.wait_for_room(4 * _BUFFER_BYTES if _is_on_loop() else _BUFFER_BYTES)
         return _Room(self._attempt)
