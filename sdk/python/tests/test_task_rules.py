@@ -48,6 +48,7 @@ def test_a_bad_option_fails_at_the_declaration(app, case):
 def test_other_mistakes_fail_early(app):
     task = app.task(nothing, name="known")
     for mistake, message in [
+        (lambda: app.task(nothing, retry_on=[OSError]), "retry_on must be an exception class"),
         (lambda: app.task(nothing, max_retries=1), "no option 'max_retries'"),
         (lambda: app.task("mail"), r"name='mail'"),
         (lambda: app.task(lambda: (yield), name="a"), "not a generator"),

@@ -67,6 +67,12 @@ class Shop:
                 raise error
             return {"object": object(), "nan": float("nan")}.get(step, step)
 
+        @app.task(retries=5, backoff=0, retry_on=OSError)
+        def order():
+            raise [ConnectionError(), Retry(), ExceptionGroup("both", [KeyError(), OSError()]), KeyError("sold out")][app.current_job().failures]
+
+        self.order = order
+
         @app.task
         def describe():
             job = app.current_job()
@@ -142,6 +148,12 @@ def test_options_reach_the_job(shop, name):
     handle = done(task.submit())
     assert (result(handle), done(task.submit()).id) == ([handle.id, "describe", "ada", "web", {}], handle.id)
     assert result(shop.describe.submit())[2:4] == [None, None]
+
+
+def test_an_error_outside_retry_on_makes_its_job_dead_at_once(shop):
+    with pytest.raises(TaskFailedError, match="KeyError: 'sold out'") as caught:
+        result(shop.order.submit())
+    assert (caught.value.job.attempt, "in order" in caught.value.stack) == (4, True)
 
 
 def test_snoozes_use_up_no_retries(shop):

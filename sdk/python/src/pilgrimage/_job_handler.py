@@ -11,7 +11,7 @@ from typing import Any
 from ._handlers import awaited, check_handler, is_unstarted_generator
 from ._job_spawns import Spawn
 from ._job_values import output_json
-from ._outcomes import Outcome, Reject, Retry, is_failure, outcome_of
+from ._outcomes import Outcome, Reject, Retry, is_failure, is_retried, outcome_of
 from ._running_job import Attempt, RunningJob, logged
 from ._stacks import described, stack_of
 from ._transport import log
@@ -108,6 +108,8 @@ def report(attempt: Attempt, error: Exception | None, end: Callable[[Attempt, Ou
         # The failure may have come from the hook or the runner.
         attempt.context.copy().run(log_failure, attempt, error)
         if error is not None and attempt.stopped is None and isinstance(outcome, Retry | Reject):
+            if isinstance(outcome, Retry) and not is_retried(error, attempt.retry_on):
+                outcome = Reject(outcome.reason)
             outcome._stack = stack_of(error)
     finally:
         end(attempt, outcome)

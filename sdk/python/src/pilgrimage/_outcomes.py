@@ -79,6 +79,10 @@ def is_failure(error: Exception) -> bool:
     return not all(isinstance(leaf, Outcome) for leaf in _leaves(error))
 
 
+def is_retried(error: Exception, retry_on: tuple[type[Exception], ...]) -> bool:
+    return any(isinstance(part, (Retry, *retry_on)) for part in (error, *_leaves(error)))
+
+
 def _default_reason(verdict: Retry | Reject) -> str:
     return shortened(type(verdict).__name__ if verdict.__cause__ is None else described(verdict.__cause__))
 

@@ -58,9 +58,10 @@ class Attempt:
         self.id = job_id(delivery["topic"], delivery["partition"], delivery["offset"], delivery["timestamp"])
         self.token, self.number, self.lock = delivery["token"], delivery["attempt"], delivery["lock_ms"] / 1000
         self.read_children = read_children
-        # The handler of an app's tasks sets both.
+        # The handler of an app's tasks sets these three.
         self.decode_result: DecodeResult = stored_result
         self.runs_task = False
+        self.retry_on: tuple[type[Exception], ...] = (Exception,)
         self.task: str | None = None
         for name, value in delivery.get("headers", ()):
             if name == "task":

@@ -58,7 +58,7 @@ class Dispatch:
                 self._warn(str(error), job)
                 raise snooze from None
             raise logged(job._attempt, Reject(str(error))) from None
-        job._attempt.runs_task, job._attempt.decode_result = True, self._child_result
+        job._attempt.runs_task, job._attempt.decode_result, job._attempt.retry_on = True, self._child_result, task.rules.retry_on
         return self._call(job, task.name, task.function, bound.args, bound.kwargs, task.values.encode_result)
 
     def run_letter(self, queue: str, letter: RunningJob) -> object:

@@ -43,6 +43,8 @@ class TaskOptions(TypedDict, total=False):
     name: str
     queue: str
     retries: int
+    retry_on: type[Exception] | tuple[type[Exception], ...]
+    """Any other error makes the job dead at once. `Retry`, a timeout and a crash are always retried."""
     backoff: Duration
     max_backoff: Duration
     jitter: bool
@@ -75,6 +77,9 @@ class Rules:
         self.priority = checked_priority(options.get("priority"))
         self.expires = None if (expires := options.get("expires")) is None else positive_seconds("expires", expires)
         self.cron, self.timezone, self.on_dead = options.get("cron"), options.get("timezone"), options.get("on_dead")
+        self.retry_on = kinds if isinstance(kinds := options.get("retry_on", Exception), tuple) else (kinds,)
+        if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in self.retry_on):
+            raise TypeError(f"retry_on must be an exception class or a tuple of them, not {kinds!r}")
         if type(self.retries) is not int or not 0 <= self.retries <= _MAX_RETRIES:
             raise ValueError(f"retries must be an integer from 0 to {_MAX_RETRIES}, not {self.retries!r}")
         if self.max_backoff > _MAX_BACKOFF:
