@@ -26,7 +26,8 @@ def reads(*parameters):
 
 # By reason: operations, `operation?parameter` and `operation.field`.
 LEFT_OUT = {
-    "The command and the console serve operators.": "list_queues delete_queue reset_queue get_backlog get_queue_history get_queue_report trim_partition put_queue?if_preview",
+    "The command and the console serve operators.": "list_queues delete_queue reset_queue get_backlog get_queue_history get_queue_report trim_partition put_queue?if_preview redrive?if_preview",
+    "They serve the same people. Programs list jobs by state, and redrive or discard letters.": "count_jobs summarize_failures retry_failures discard_failures list_jobs?letters list_jobs?error",
     "Another route or field does the same.": "publish get_key get_record produce?partition acquire?max acquire?limit acquire?lock acquire?wait acquire.topics",
     "It only gets a warning. The clients set the field of the body.": "acquire?timeout",
     "Idempotency keys prevent duplicates.": "new_producer produce.producer produce?pilgrimage-producer-id produce?pilgrimage-producer-epoch produce?pilgrimage-producer-sequence",
@@ -89,7 +90,7 @@ def use_every_option(client, name, monkeypatch):
     jobs.get(ids[2], wait=30)
     monkeypatch.setattr("pilgrimage._job_feeds._MAX_DIRECT", 0)
     jobs.get(ids[2], wait=30, input=True)
-    jobs.retry(ids[2])
+    jobs.run_now(jobs.retry(ids[2]).id)
     jobs.list(state="all", key="k", task="t")
     parents = client.jobs(f"{name}-parents")
     parent = parents.submit(0, priority="high")
