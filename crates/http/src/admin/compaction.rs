@@ -48,7 +48,7 @@ pub(crate) async fn compact_topic(
     let warning = holder.map(|it| {
         format!(
             "compaction has stopped before the end of the topic: {}",
-            it.advice()
+            it.advice(&name)
         )
     });
     Ok((Warning(warning), Json(compacted)))

@@ -19,25 +19,26 @@ pub enum Holder {
 }
 
 impl Holder {
-    /// Says who it is, and what frees the records.
-    pub fn advice(&self) -> String {
+    /// Says who it is, and what frees the records in this topic.
+    pub fn advice(&self, topic: &TopicName) -> String {
         let (Self::Messages(queue) | Self::Letters(queue)) = self;
-        let (noun, name) = match queue.subscription() {
-            Some(name) => ("subscription", name),
-            None => ("queue", queue.as_str()),
-        };
-        match self {
-            Self::Letters(_) => format!(
-                "{noun} {name} has pending dead letters there; send them again with `pilgrimage {noun} redrive {name}`, \
-                 or give them up with `pilgrimage {noun} discard` or `pilgrimage topic trim`"
+        match (self, queue.subscription()) {
+            (Self::Letters(_), Some(name)) => format!(
+                "subscription {name} has pending dead letters there; send them again with `pilgrimage subscription \
+                 redrive {name}`, or delete those below an offset with `pilgrimage topic trim {topic} --partition 0 \
+                 --before OFFSET`"
             ),
-            Self::Messages(_) if queue.subscription().is_some() => format!(
+            (Self::Letters(_), None) => format!(
+                "queue {queue} has pending dead letters there; send them again with `pilgrimage queue redrive {queue}`, \
+                 or give them up with `pilgrimage job discard-all {queue}`"
+            ),
+            (Self::Messages(_), Some(name)) => format!(
                 "subscription {name} has undelivered records there; repair its endpoint and run `pilgrimage subscription \
                  resume {name}`, or give them up with `pilgrimage subscription delete {name}`"
             ),
-            Self::Messages(_) => format!(
-                "queue {name} has unfinished messages there; let its workers finish them, or give them up with \
-                 `pilgrimage queue set {name} --keep-unfinished false`"
+            (Self::Messages(_), None) => format!(
+                "queue {queue} has unfinished messages there; let its workers finish them, or let them and its dead \
+                 letters expire with `pilgrimage queue set {queue} --keep-unfinished false`"
             ),
         }
     }
@@ -61,23 +62,29 @@ pub struct HeldTopic {
 pub struct Held {
     /// The sum over the topics.
     pub bytes: u64,
-    /// The sum beyond which those topics refuse new records: half of what would be free without them.
+    /// The sum beyond which those topics refuse new records: half of what producers could take without them.
     pub limit: u64,
+    /// The same for what finishes work, which may use the disk's reserve.
+    finishing_limit: u64,
     /// The topics that make up nearly all of the sum, largest first.
     large: Vec<HeldTopic>,
 }
 
 impl Held {
-    /// `free` is the free space of the disk.
-    pub fn new(mut topics: Vec<HeldTopic>, free: u64) -> Self {
+    /// `free` is the free space of the disk, of which producers must leave `reserve`.
+    pub fn new(mut topics: Vec<HeldTopic>, free: u64, reserve: u64) -> Self {
         let bytes = topics.iter().map(|it| it.bytes).sum();
-        let half = usize::try_from(free.saturating_add(bytes) / 2).unwrap_or(usize::MAX);
-        let limit = tuning::chosen("held_bytes", half) as u64;
+        let half_of = |room: u64| {
+            let half = usize::try_from(room / 2).unwrap_or(usize::MAX);
+            tuning::chosen("held_bytes", half) as u64
+        };
+        let room = free.saturating_add(bytes);
+        let (half, limit) = (half_of(room), half_of(room.saturating_sub(reserve)));
         // One forgotten letter must not stop its topic because another topic has filled the disk.
         topics.sort_by_key(|it| Reverse(it.bytes));
         let mut spared = 0;
         while let Some(smallest) = topics.last()
-            && spared + smallest.bytes <= limit / 16
+            && spared + smallest.bytes <= half / 16
         {
             spared += smallest.bytes;
             topics.pop();
@@ -85,21 +92,28 @@ impl Held {
         Self {
             bytes,
             limit,
+            finishing_limit: half + half / 4,
             large: topics,
         }
     }
 
-    /// Why the topic refuses such a write, if it does. What finishes work may exceed the limit by a quarter.
+    /// Why the topic refuses such a write, if it does.
     pub fn refusal(&self, topic: TopicId, claim: Claim) -> Option<String> {
         let most = match claim {
             Claim::NewWork => self.limit,
-            Claim::Finishing => self.limit + self.limit / 4,
+            Claim::Finishing => self.finishing_limit,
         };
         if self.bytes <= most {
             return None;
         }
         let topic = self.large.iter().find(|it| it.id == topic)?;
-        Some(self.describe(topic))
+        let mut why = self.describe(topic);
+        // Its own remedy may not help, as when its messages only wait for room among the dead letters.
+        if let Some(largest) = self.large.first().filter(|it| it.id != topic.id) {
+            let advice = largest.holder.advice(&largest.name);
+            why += &format!(". The most is kept in topic {}: {advice}", largest.name);
+        }
+        Some(why)
     }
 
     /// The warnings for health, from a quarter of the limit on.
@@ -122,9 +136,9 @@ impl Held {
             [topic.bytes, self.bytes, self.limit].map(|it| it.div_ceil(1 << 20));
         format!(
             "topic {} {verb} writes, because unfinished work keeps {own} MiB of it from retention or compaction (all \
-             topics keep {all} MiB, and the limit is {limit} MiB, which is half of the free disk space): {}",
+             topics keep {all} MiB, and the limit is {limit} MiB, which is half of the usable free disk space): {}",
             topic.name,
-            topic.holder.advice()
+            topic.holder.advice(&topic.name)
         )
     }
 }
@@ -141,13 +155,18 @@ mod tests {
 
     /// Topics of these sizes on a disk that has 1,600 MiB for them.
     fn held(sizes: &[u64]) -> Held {
+        held_beside(sizes, 0)
+    }
+
+    fn held_beside(sizes: &[u64], reserve: u64) -> Held {
         let topics = sizes.iter().enumerate().map(|(index, size)| HeldTopic {
             id: id(index),
             name: format!("t{index}").parse().unwrap(),
             bytes: size * MIB,
             holder: Holder::Messages("mails".parse().unwrap()),
         });
-        Held::new(topics.collect(), (1600 - sizes.iter().sum::<u64>()) * MIB)
+        let free = 1600 - sizes.iter().sum::<u64>();
+        Held::new(topics.collect(), free * MIB, reserve * MIB)
     }
 
     fn refused(sizes: &[u64], claim: Claim) -> Vec<usize> {
@@ -176,15 +195,31 @@ mod tests {
     }
 
     #[test]
+    fn a_topic_is_refused_before_it_takes_the_disk_down_to_its_reserve() {
+        let held = held_beside(&[1, 301], 1000);
+        let is_refused = |topic, claim| held.refusal(id(topic), claim).is_some();
+        assert!(is_refused(1, Claim::NewWork));
+        assert!(!is_refused(0, Claim::NewWork) && !is_refused(1, Claim::Finishing));
+    }
+
+    #[test]
+    fn the_refusal_of_a_smaller_topic_names_the_largest_too() {
+        let held = held(&[100, 800]);
+        let [small, large] = [0, 1].map(|it| held.refusal(id(it), Claim::NewWork).unwrap());
+        assert!(small.contains("The most is kept in topic t1: queue mails"));
+        assert!(!large.contains("The most"));
+    }
+
+    #[test]
     fn health_names_the_topic_and_its_consumer_from_a_quarter_of_the_limit_on() {
         assert_eq!(held(&[200]).problems(), [""; 0]);
         assert_eq!(
             held(&[1, 200]).problems(),
             [
                 "topic t1 will refuse writes, because unfinished work keeps 200 MiB of it from retention or compaction \
-              (all topics keep 201 MiB, and the limit is 800 MiB, which is half of the free disk space): queue mails \
-              has unfinished messages there; let its workers finish them, or give them up with `pilgrimage queue set \
-              mails --keep-unfinished false`"
+              (all topics keep 201 MiB, and the limit is 800 MiB, which is half of the usable free disk space): queue \
+              mails has unfinished messages there; let its workers finish them, or let them and its dead letters expire \
+              with `pilgrimage queue set mails --keep-unfinished false`"
             ]
         );
     }

@@ -51,12 +51,14 @@ impl Space {
 
     /// Takes in what these topics keep for their consumers now.
     pub fn hold(&self, topics: Vec<HeldTopic>) {
-        let free = match self.total.load(Ordering::Relaxed) {
+        let total = self.total.load(Ordering::Relaxed);
+        let free = match total {
             // A disk that cannot be asked is not called full.
             0 => u64::MAX,
             _ => self.free.load(Ordering::Relaxed),
         };
-        self.held.store(Arc::new(Held::new(topics, free)));
+        let held = Held::new(topics, free, kept_free(total));
+        self.held.store(Arc::new(held));
     }
 
     /// Whether only what is kept free is left.
