@@ -212,6 +212,22 @@ async fn a_full_dead_letter_topic_makes_copying_wait_and_loses_no_letter() {
 }
 
 #[tokio::test]
+async fn letters_are_redriven_into_a_topic_that_refuses_other_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_node, api) = start(dir.path()).await;
+    short_lived(&api, "mails").await;
+    api.put("/v1/queues/mails", json!({})).await.success();
+    write(&api, "mails", 22).await.success();
+    finish(&api, "mails", 2, "reject").await;
+    health_says(&api, "topic mails refuses writes").await;
+    write(&api, "mails", 1).await.failed(507, "refuses writes");
+
+    let redriven = api.post("/v1/queues/mails/redrive", json!({})).await;
+    assert_eq!(redriven.success().json()["redriven"], 2);
+    finish(&api, "mails", 22, "accept").await;
+}
+
+#[tokio::test]
 async fn every_node_names_the_consumer_and_a_failover_keeps_its_messages_and_letters() {
     let mut cluster = Cluster::adjusted(tune).await;
     let api = cluster.caller(0);

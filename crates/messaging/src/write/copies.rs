@@ -43,7 +43,7 @@ impl Writer {
             ..Produce::default()
         };
         let limit = Some(RecordLimit::FromQueue);
-        let prepared = self.prepare(name, &mut copy, &how, limit, Claim::NewWork);
+        let prepared = self.prepare(name, &mut copy, &how, limit, Claim::Redrive);
         let Prepared {
             topic,
             marking,
@@ -77,8 +77,8 @@ impl Writer {
                 .map(|it| BytesMut::from(&it.batch.bytes()[..])),
         );
         let request = AppendRequest { batches, expected };
-        let appended = self.append(topic, partition, request, Acks::All).await;
-        let appended = appended.map_err(ProduceError::from);
+        let appended = self.append_routed(topic, partition, request, Acks::All, Claim::Redrive);
+        let appended = appended.await.map_err(ProduceError::from);
         for copy in copies {
             self.note_key(topic, copy.key.as_ref(), appended.as_ref().err());
         }

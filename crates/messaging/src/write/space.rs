@@ -125,9 +125,9 @@ impl Writer {
 
     /// The claim as another node may be told it.
     pub(super) fn forwarded(&self, claim: Claim) -> Claim {
-        match claim {
-            Claim::Finishing if self.node.allows(Capability::ReserveWrites) => claim,
-            Claim::Finishing | Claim::NewWork => Claim::NewWork,
+        match self.node.allows(Capability::ReserveWrites) {
+            true => claim,
+            false => Claim::NewWork,
         }
     }
 

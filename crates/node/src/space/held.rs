@@ -102,6 +102,7 @@ impl Held {
         let most = match claim {
             Claim::NewWork => self.limit,
             Claim::Finishing => self.finishing_limit,
+            Claim::Redrive => return None,
         };
         if self.bytes <= most {
             return None;

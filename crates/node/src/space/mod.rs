@@ -32,6 +32,8 @@ pub enum Claim {
     NewWork,
     /// It helps to finish a queue's messages, which retention waits for, so it may take a part of the reserve.
     Finishing,
+    /// It leaves the reserve alone too, but frees as many dead letters as it adds records, so no kept work refuses it.
+    Redrive,
 }
 
 impl Claim {
@@ -44,7 +46,7 @@ impl Space {
     /// Whether the disk has space for such a write.
     pub fn admits(&self, claim: Claim) -> bool {
         match claim {
-            Claim::NewWork => !self.is_short(),
+            Claim::NewWork | Claim::Redrive => !self.is_short(),
             Claim::Finishing => !self.is_used_up(),
         }
     }
