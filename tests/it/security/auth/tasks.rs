@@ -69,7 +69,8 @@ async fn a_move_task_ends_when_its_owner_may_no_longer_alter_the_queue() {
 
 #[tokio::test]
 async fn a_redrive_ends_when_its_caller_loses_a_right() {
-    const COUNT: usize = 30_000;
+    // Rights are checked every two seconds, and a fast machine redrives a third of these in that time.
+    const COUNT: usize = 100_000;
     let server = Server::start().await;
     let admin = &server.admin;
     let ada = admin.user("ada", &["operator"]).await;
