@@ -3,6 +3,7 @@
 import asyncio
 import sys
 import weakref
+import zlib
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
@@ -18,7 +19,9 @@ from ._blocking_http import BlockingHttp
 from ._http import (
     CONNECT_TIMEOUT,
     IDLE_TIMEOUT,
+    MAX_HEADERS,
     PART_BYTES,
+    Decoder,
     NoResponse,
     Request,
     Response,
@@ -34,7 +37,7 @@ _MAX_QUEUED_REQUESTS = 100
 _SMALL_BYTES = 2**15
 # A lookup returns a record's headers as those of its response.
 _MAX_HEADER_BYTES = 2**18
-_FAILURES = (aiohttp.ClientError, HttpProcessingError, OSError)
+_FAILURES = (aiohttp.ClientError, HttpProcessingError, OSError, zlib.error)
 _UNSENT = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError, aiohttp.ClientHttpProxyError)
 
 
@@ -157,6 +160,8 @@ async def _send(access: Access, connector: _Connector, request: Request) -> aioh
             proxy=proxy and f"http://{proxy.address}",
             proxy_headers=proxy and proxy.headers,
             allow_redirects=False,
+            auto_decompress=False,
+            max_headers=MAX_HEADERS,
             max_field_size=_MAX_HEADER_BYTES,
             middlewares=(_once, _untraced) if request.is_shared else (_once,),
         )
@@ -168,6 +173,8 @@ class _Exchange:
     """A request, and the stream of its response. As a context, it closes its connection after an error or a cancellation."""
 
     response: Response
+    _decoder: Decoder
+    _timeout: float
     _body: aiohttp.ClientResponse | None = None
 
     def __init__(self, connections: _LoopConnections) -> None:
@@ -188,21 +195,33 @@ class _Exchange:
         async with self:
             self._body = body = await _send(access, self._connections.connector, request)
             self.response = Response(request, body.status, [(name.decode("latin-1").lower(), value.decode("latin-1")) for name, value in body.raw_headers])
+            self._decoder, self._timeout = Decoder(self.response), request.timeout
+            if body.status < 200:
+                raise aiohttp.ClientError(f"the response has the status {body.status}")
             if streams and self.response.is_success:
                 return self
-            self.response.content = await body.content.read()
+            body.content.set_read_chunk_size(sys.maxsize)
+            parts = []
+            while part := await self._next_part():
+                parts.append(part)
+            self.response.content = self._decoder.whole(b"".join(parts))
         await self.close()
         return WholeStream(self.response)
 
-    async def read(self) -> bytes:
+    async def _next_part(self) -> bytes:
+        """After a malformed chunk, aiohttp ends its own timeout, but wakes no reader."""
         assert self._body is not None
+        content = self._body.content
+        async with asyncio.timeout(None if content.is_eof() else self._timeout):
+            return await content.readany()
+
+    async def read(self) -> bytes:
         async with self:
             while not self._is_closed:
-                chunk, is_end_of_chunk = await self._body.content.readchunk()
-                if chunk:
-                    return chunk
-                if not is_end_of_chunk:
+                if not (part := await self._next_part()):
                     await self.close()
+                elif chunk := self._decoder.part(part):
+                    return chunk
         return b""
 
     async def close(self) -> None:

@@ -1,7 +1,8 @@
 """Requests that block their thread, over `http.client`. Each has a connection to itself, and leaves it for the next."""
 
 import encodings.idna  # noqa: F401  # If a producer's thread imported it during a fork, the child would wait for it for ever.
-import gzip
+import io
+import socket
 import ssl
 import threading
 import time
@@ -10,6 +11,7 @@ import zlib
 from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from email.errors import MissingHeaderBodySeparatorDefect
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from typing import Any
 
@@ -17,32 +19,76 @@ from ._access import Access
 from ._http import (
     CONNECT_TIMEOUT,
     IDLE_TIMEOUT,
+    MAX_HEADERS,
     PART_BYTES,
+    Decoder,
     NoResponse,
     Request,
     Response,
     Stream,
     WholeStream,
+    listed,
 )
 from ._scopes import Scope, ThreadScopes
 from ._threads import PerProcess, finish
 from ._trace import TRACE_HEADERS
 
 _MAX_IDLE = 32
-_FAILURES = (OSError, HTTPException, EOFError, zlib.error)
+_MAX_LENGTH_DIGITS = 20
+_FAILURES = (OSError, HTTPException, zlib.error)
 
 
-class _FinalResponse(HTTPResponse):
-    def begin(self) -> None:
-        """`http.client` skips only status 100. After another interim response, the next request would get this one's final response."""
-        super().begin()
+class _WholeLines(io.BufferedReader):
+    def readline(self, size: int | None = -1, /) -> bytes:
+        """`http.client` would take the end of the connection for that of the headers."""
+        line = super().readline(size)
+        if not line.endswith(b"\n") and len(line) != size:
+            raise ConnectionResetError("the connection was closed before the end of the response")
+        return line
+
+
+class _StrictResponse(HTTPResponse):
+    """Where a response is malformed, `http.client` guesses, and then returns a part of it or waits for more."""
+
+    def __init__(self, sock: socket.socket, *args: Any, **kwargs: Any) -> None:
+        super().__init__(sock, *args, **kwargs)
+        self.fp = _WholeLines(self.fp.detach())
+
+    def begin(self, **options: Any) -> None:
+        super().begin(**options)
+        # `http.client` skips only status 100. After another interim response, the next request would get this one's final response.
         while self.status < 200:
+            if self.status == 101:
+                raise HTTPException("the server has switched to another protocol")
             self.headers = None  # type: ignore[assignment]
-            super().begin()
+            super().begin(**options)
+        if any(isinstance(defect, MissingHeaderBodySeparatorDefect) for defect in self.headers.defects):
+            raise HTTPException("the response has a malformed header")
+        if self.status not in (204, 304):
+            self._find_end()
+
+    def _items(self, header: str) -> set[str]:
+        return set(listed(",".join(self.headers.get_all(header, ()))))
+
+    def _find_end(self) -> None:
+        if codings := self._items("transfer-encoding") - {"identity"}:
+            if codings != {"chunked"}:
+                raise HTTPException("the response has an unsupported Transfer-Encoding")
+            self.chunked, self.chunk_left, self.length = True, None, None
+        elif lengths := self._items("content-length"):
+            if not (length := lengths.pop()).isdecimal() or len(length) > _MAX_LENGTH_DIGITS or lengths:
+                raise HTTPException("the response has an invalid Content-Length")
+            self.length = int(length)
+
+    def _read_next_chunk_size(self) -> int:
+        size: int = super()._read_next_chunk_size()  # type: ignore[misc]
+        if size < 0:
+            raise HTTPException("the response has a chunk of a negative size")
+        return size
 
 
 class _Connection(HTTPConnection):
-    response_class = _FinalResponse
+    response_class = _StrictResponse
     is_shared, idle_since = False, 0.0
 
     def putheader(self, header: str | bytes, *values: Any) -> None:
@@ -102,8 +148,8 @@ def _new_connection(access: Access, node: str) -> _Connection:
     url, proxy = access.routes[node]
     address = url.netloc if proxy is None else proxy.address
     if url.scheme == "http":
-        return _Connection(address)
-    connection = _SecureConnection(address, context=access.tls.get())
+        return _Connection(address, max_response_headers=MAX_HEADERS)
+    connection = _SecureConnection(address, context=access.tls.get(), max_response_headers=MAX_HEADERS)
     if proxy is not None:
         connection.set_tunnel(url.hostname or "", url.port or 443, proxy.headers)
     return connection
@@ -125,6 +171,7 @@ class _Exchange:
             self._is_sent = True
             self._body = body = _send(access, connection, request)
         self.response = Response(request, body.status, [(name.lower(), value.rstrip(" \t")) for name, value in body.headers.raw_items()])
+        self._decoder = Decoder(self.response)
 
     def __enter__(self) -> None:
         pass
@@ -148,17 +195,17 @@ class _Exchange:
     def whole(self) -> Response:
         assert self._body is not None
         with self:
-            content = self._body.read()
-            self.response.content = gzip.decompress(content) if self.response.headers.get("content-encoding", "").lower() == "gzip" else content
+            self.response.content = self._decoder.whole(self._body.read())
         self._end(is_complete=True)
         return self.response
 
     async def read(self) -> bytes:
         assert self._body is not None
-        self._is_reading = True
+        self._is_reading, chunk = True, b""
         try:
             with self:
-                chunk = b"" if self._is_closed else self._body.read1(PART_BYTES)
+                while not chunk and not self._is_closed and (part := self._body.read1(PART_BYTES)):
+                    chunk = self._decoder.part(part)
         finally:
             self._is_reading = False
         if self._is_closed or not chunk:

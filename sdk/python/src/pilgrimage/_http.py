@@ -1,5 +1,6 @@
 """What the client needs of an HTTP library. `_blocking_http` and `_async_http` provide it."""
 
+import zlib
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, Protocol
@@ -12,6 +13,9 @@ CONNECT_TIMEOUT = 5.0
 IDLE_TIMEOUT = 5.0
 # A request's timeout applies to each such part of its body, so that a slow link is not taken for a hung node.
 PART_BYTES = 2**18
+# A lookup returns a record's headers as those of its response, and gateways add their own.
+MAX_HEADERS = 1000
+_ZLIB_OR_GZIP = 32 + zlib.MAX_WBITS
 
 
 class Request(NamedTuple):
@@ -32,11 +36,43 @@ class Response:
     def __init__(self, request: Request, status: int, header_pairs: list[tuple[str, str]], content: bytes = b"") -> None:
         self.method, self.url = request.method, request.node + request.target
         self.status, self.is_success, self.content = status, 200 <= status < 300, content
-        self.header_pairs, self.headers = header_pairs, dict(header_pairs)
+        self.header_pairs, self.headers = header_pairs, dict[str, str]()
+        for name, value in header_pairs:
+            self.headers[name] = f"{self.headers[name]}, {value}" if name in self.headers else value
 
     @property
     def text(self) -> str:
         return self.content.decode(errors="replace")
+
+
+def listed(header: str) -> list[str]:
+    """The items of a header's value, in lower case."""
+    return [item for part in header.lower().split(",") if (item := part.strip())]
+
+
+class Decoder:
+    """Decompresses a body, or raises `zlib.error`. A gateway may compress although the request has not asked for that, and even twice."""
+
+    def __init__(self, response: Response) -> None:
+        self._codings = [coding for coding in reversed(listed(response.headers.get("content-encoding", ""))) if coding in ("gzip", "x-gzip", "deflate")]
+        self._layers: dict[int, zlib._Decompress] = {}
+
+    def part(self, data: bytes) -> bytes:
+        for index, coding in enumerate(self._codings):
+            if not data:
+                break
+            if index not in self._layers:
+                # Some servers leave out zlib's header, whose first byte names the method.
+                is_bare = coding == "deflate" and data[0] & 0x0F != zlib.DEFLATED
+                self._layers[index] = zlib.decompressobj(-zlib.MAX_WBITS if is_bare else _ZLIB_OR_GZIP)
+            data = self._layers[index].decompress(data)
+        return data
+
+    def whole(self, data: bytes) -> bytes:
+        data = self.part(data)
+        if not all(layer.eof for layer in self._layers.values()):
+            raise zlib.error("the compressed body is incomplete")
+        return data
 
 
 class NoResponse(Exception):

@@ -63,14 +63,14 @@ def _from_failure(what: str, failure: NoResponse) -> PilgrimageError:
 def _from_response(what: str, response: Response) -> PilgrimageError:
     try:
         return from_problem(what, from_json(response.content))
-    except (ValueError, KeyError, TypeError):
+    except (ValueError, KeyError, TypeError, RecursionError):
         return from_status(what, response.status, response.text)
 
 
 def parse(response: Response) -> Any:
     try:
         return None if response.status == 204 else from_response(response.content)
-    except (ValueError, LookupError, AttributeError):
+    except (ValueError, LookupError, AttributeError, RecursionError):
         raise from_status(f"{response.method} {response.url}", response.status, response.text) from None
 
 
