@@ -77,6 +77,11 @@ fn files_from_windows_give_what_their_author_sees(shell: &Shell) {
         assert_eq!(run(shell, &line, b"").text(), [expected; 4].join("\n"));
     }
     assert_eq!(raw(shell, "rows").text().lines().count(), 4);
+
+    let marked = "id,note\n1,\"a\n\u{feff}b\"\n";
+    run(shell, "produce notes --format csv", marked.as_bytes()).ok();
+    let stored = "{\"id\":\"1\",\"note\":\"a\\n\u{feff}b\"}";
+    assert_eq!(raw(shell, "notes").text(), stored);
 }
 
 fn a_space_after_every_separator_is_dropped(shell: &Shell) {

@@ -41,6 +41,7 @@ pub struct Decoder {
     inner: encoding_rs::Decoder,
     line_feeds: usize,
     follows_line_feed: bool,
+    keeps_later_marks: bool,
 }
 
 impl Default for Decoder {
@@ -49,11 +50,27 @@ impl Default for Decoder {
             inner: UTF_8.new_decoder(),
             line_feeds: 0,
             follows_line_feed: false,
+            keeps_later_marks: false,
         }
     }
 }
 
 impl Decoder {
+    /// For a format in which a line can begin inside a value. Its parser must drop the marks of joined files.
+    pub fn keeping_later_marks() -> Self {
+        Self {
+            keeps_later_marks: true,
+            ..Self::default()
+        }
+    }
+
+    fn restart(&mut self) {
+        *self = Self {
+            keeps_later_marks: self.keeps_later_marks,
+            ..Self::default()
+        };
+    }
+
     /// The characters that are complete with this chunk. After the last one, a new stream starts.
     ///
     /// # Errors
@@ -71,19 +88,19 @@ impl Decoder {
                 None => format!("is not {}", inner.encoding().name()),
             };
             let line = self.line_feeds + 1;
-            *self = Self::default();
+            self.restart();
             return Err(invalid(&format!(
                 "line {line}: the text {why}; save it as UTF-8"
             )));
         }
         // Files that were concatenated have a mark at the start of each.
-        if text.contains('\u{feff}') {
+        if !self.keeps_later_marks && text.contains('\u{feff}') {
             let start = text.strip_prefix('\u{feff}');
             let start = start.filter(|_| self.follows_line_feed).unwrap_or(&text);
             text = start.replace("\n\u{feff}", "\n");
         }
         if is_last {
-            *self = Self::default();
+            self.restart();
         } else if !text.is_empty() {
             self.follows_line_feed = text.ends_with('\n');
         }

@@ -69,7 +69,10 @@ impl Reader {
         Self {
             input: BufReader::with_capacity(CHUNK_BYTES, input),
             format,
-            decoder: Decoder::default(),
+            decoder: match format {
+                InputFormat::Csv => Decoder::keeping_later_marks(),
+                _ => Decoder::default(),
+            },
             split,
             chunk: Vec::new(),
             taken: 0,

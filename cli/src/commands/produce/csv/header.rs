@@ -46,6 +46,12 @@ enum Kind {
     Value,
 }
 
+impl Kind {
+    fn is_text(self) -> bool {
+        matches!(self, Self::Identifier | Self::Text)
+    }
+}
+
 fn kind(cell: &[u8]) -> Option<Kind> {
     let cell = cell.trim_ascii();
     let text = String::from_utf8_lossy(cell).to_ascii_lowercase();
@@ -83,16 +89,15 @@ pub(super) fn classify(rows: &[Row]) -> FirstRow {
         let Some(own) = kind(cell) else { continue };
         let below = rest.iter().filter_map(|row| kind(row.fields.get(column)?));
         let below: Vec<Kind> = below.collect();
-        let is_text = |kind: &Kind| matches!(kind, Kind::Identifier | Kind::Text);
         let is_common = |name: &&str| name.as_bytes().eq_ignore_ascii_case(cell.trim_ascii());
         let stands_out = match own {
             Kind::Identifier | Kind::Year => !below.contains(&own),
-            Kind::Text => !below.iter().any(is_text),
+            Kind::Text => !below.iter().any(|it| it.is_text()),
             Kind::Value => false,
         };
         has_name |= (stands_out && !below.is_empty()) || COMMON_NAMES.iter().any(is_common);
-        has_value |= !is_text(&own);
-        has_matching_value |= !is_text(&own) && (below.is_empty() || below.contains(&own));
+        has_value |= !own.is_text();
+        has_matching_value |= !own.is_text() && (below.is_empty() || below.contains(&own));
     }
     match (has_name, has_value) {
         (true, false) => FirstRow::Header,
@@ -101,11 +106,23 @@ pub(super) fn classify(rows: &[Row]) -> FirstRow {
     }
 }
 
+/// Whether the first row has one name, which the cells below it do not tell from a value.
+pub(super) fn has_lone_word(rows: &[Row]) -> bool {
+    let Some((first, rest)) = rows.split_first().filter(|(it, _)| it.width() == 1) else {
+        return false;
+    };
+    let others = rest.iter().filter(|row| row.fields != first.fields);
+    let kinds = Vec::from_iter(others.filter_map(|row| kind(&row.fields[0])));
+    kinds.is_empty() || kinds.iter().any(|it| it.is_text())
+}
+
 /// The names in the header, by which it is recognised where files were joined.
 #[derive(Debug)]
 pub(super) struct Header {
     names: Vec<Vec<u8>>,
     distinct: BTreeSet<Vec<u8>>,
+    /// See [`has_lone_word`].
+    is_lone_word: bool,
 }
 
 /// A lone cell keeps its case, because a value is too easily taken for the name of its only column.
@@ -118,14 +135,16 @@ fn folded(row: &Row) -> impl Iterator<Item = Vec<u8>> {
 }
 
 impl Header {
-    pub(super) fn of(row: &Row) -> Self {
+    pub(super) fn of(row: &Row, is_lone_word: bool) -> Self {
         Self {
             names: folded(row).collect(),
             distinct: folded(row).collect(),
+            is_lone_word,
         }
     }
 
     /// Fails if `row` has the names in another order, because the cells below it would get the wrong ones.
+    /// It also fails if `row` may be a value.
     pub(super) fn is_repeated_by(&self, row: &Row) -> Result<bool, Failure> {
         if !folded(row).all(|cell| self.distinct.contains(&cell)) {
             return Ok(false);
@@ -134,6 +153,12 @@ impl Header {
         if !is_same && BTreeSet::from_iter(folded(row)) == self.distinct {
             let why = "the header is repeated with its columns in another order";
             return Err(at_line(row.line, why).hint("produce each file by itself"));
+        }
+        if is_same && self.is_lone_word {
+            let why = "this line could be a value or a repeated header";
+            return Err(at_line(row.line, why).hint(
+                "produce each file by itself, or remove the header and name the column with --columns",
+            ));
         }
         Ok(is_same)
     }

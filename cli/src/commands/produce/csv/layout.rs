@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use super::header::{FirstRow, classify};
 use super::rows::{Row, Rows};
 use crate::failure::Failure;
 use crate::input::at_line;
@@ -137,11 +136,11 @@ pub(super) fn detect(sample: &[u8], mut given: Given) -> Result<Layout, Failure>
     }
 }
 
-/// What the row that `layout` takes for the header looks like.
-pub(super) fn first_row(sample: &[u8], layout: Layout) -> FirstRow {
+/// The rows of `sample` that have a value, from the one that `layout` takes for the header on.
+pub(super) fn table_rows(sample: &[u8], layout: Layout) -> Vec<Row> {
     let mut rows = filled_rows(sample, layout.separator);
     rows.retain(|row| layout.header_line <= row.line);
-    classify(&rows)
+    rows
 }
 
 /// Whether a blank line sets the first row apart from a row that can be a header. In double-spaced input

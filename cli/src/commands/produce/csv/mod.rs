@@ -88,8 +88,9 @@ impl Csv {
         let ending: &[u8] = if is_end { b"\n" } else { b"" };
         let sample = [&self.sample[..], ending].concat();
         let layout = layout::detect(&sample, self.given)?;
+        let rows = layout::table_rows(&sample, layout);
         let first_row = match self.given.detects_header() {
-            true => layout::first_row(&sample, layout),
+            true => header::classify(&rows),
             false => FirstRow::Header,
         };
         self.table = Some(Table {
@@ -99,6 +100,7 @@ impl Csv {
             ),
             layout,
             first_row,
+            has_lone_word: header::has_lone_word(&rows),
             has_header: !self.given.no_header,
             given_names: std::mem::take(&mut self.columns),
             types: std::mem::take(&mut self.types),
@@ -163,6 +165,7 @@ struct Table {
     layout: layout::Layout,
     /// What the row that is taken for the header looks like.
     first_row: FirstRow,
+    has_lone_word: bool,
     has_header: bool,
     given_names: Vec<String>,
     types: FieldTypes,
@@ -226,7 +229,9 @@ impl Table {
         if !self.names.is_empty() {
             return self.data(row);
         }
-        self.header = self.has_header.then(|| Header::of(&row));
+        self.header = self
+            .has_header
+            .then(|| Header::of(&row, self.has_lone_word));
         if !self.has_header || !self.given_names.is_empty() {
             self.names = match self.given_names.is_empty() {
                 true => names(&Row::empty(row.line, row.fields.len()))?,
@@ -416,6 +421,7 @@ mod tests {
             (b"a,b\n1,\"2\n3,4\n", "line 2: a quote is not closed"),
             (b"a,b\n1,\"2\n3,\"4\"\n", "line 2: a field goes on"),
             (b"a,b\n1,2\nb,a\n3,4\n", "line 3: the header is repeated"),
+            (b"word\nwool\nword\n", "line 3: this line could be a value"),
             (b"\na,a\n1,2\n", "line 2: the header names"),
         ] {
             let error = all(Csv::default(), input).unwrap_err();
@@ -428,9 +434,14 @@ mod tests {
         let items = all(Csv::default(), b"id,b\n1,2\n,\n\"ID\",b ,\nb,b\n").unwrap();
         let objects: String = items.into_iter().map(|(_, object)| object).collect();
         assert_eq!(objects, r#"{"id":"1","b":"2"}{"id":"b","b":"b"}"#);
-        let items = all(Csv::default(), b"state\nok\nState\nstate\n").unwrap();
-        let objects: String = items.into_iter().map(|(_, object)| object).collect();
-        assert_eq!(objects, r#"{"state":"ok"}{"state":"State"}"#);
+        for (input, expected) in [
+            ("state\nok\nState\n", r#"{"state":"ok"}{"state":"State"}"#),
+            ("id\nid\n1\n\u{feff}id\n2\n", r#"{"id":"1"}{"id":"2"}"#),
+        ] {
+            let items = all(Csv::default(), input.as_bytes()).unwrap();
+            let objects: String = items.into_iter().map(|(_, object)| object).collect();
+            assert_eq!(objects, expected, "{input:?}");
+        }
     }
 
     #[test]

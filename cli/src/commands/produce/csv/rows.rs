@@ -111,6 +111,11 @@ impl Rows {
                     *input = rest;
                     continue;
                 }
+                // Files that were joined have a byte order mark at the start of each.
+                if let Some(rest) = input.strip_prefix("\u{feff}".as_bytes()) {
+                    *input = rest;
+                    continue;
+                }
                 self.row.line = self.line_ends.count + 1;
             }
             if std::mem::take(&mut self.follows_separator) && self.is_padded {
