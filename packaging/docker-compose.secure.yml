@@ -5,8 +5,8 @@
 #   docker compose exec -T broker1 cat /secret/tls/ca.pem > ca.pem
 #   curl --cacert ca.pem --user admin https://localhost:8080/v1/whoami
 #
-# Keep that line in .env, which Compose reads in every shell: docker-compose.yml alone allows anonymous access to the
-# same volumes. Without a password, one node generates it and names the file in `docker compose logs`.
+# Keep that line in .env, which Compose reads in every shell: with docker-compose.yml alone, the nodes refuse these
+# volumes. Without a password, one node generates it and names the file in `docker compose logs`.
 
 x-environment: &environment
   PILGRIMAGE_ALLOW_ANONYMOUS: "false"

@@ -124,7 +124,16 @@ const REST: Duration = Duration::from_secs(5);
 
 /// Why a node without authentication does not serve the data of a cluster that has had it.
 const WAS_SECURED: &str = "its cluster has run with authentication, which this start would switch off; \
-    start it with --auth, or with --allow-anonymous to give every caller all rights";
+    start it with --auth, or with --auth=false to give every caller all rights";
+
+/// Whether a node requires credentials.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Authentication {
+    On,
+    /// No setting asks for it, which may be an oversight.
+    Unset,
+    Off,
+}
 
 /// What all Kafka listeners of a node have in common.
 #[derive(Default)]
@@ -141,7 +150,7 @@ impl Running {
     ///
     /// # Errors
     /// See [`ServerError`]; nothing is left running. A cluster that has run with authentication needs
-    /// [`start_with`](Self::start_with), or [`Config::allow_anonymous`].
+    /// [`start_with`](Self::start_with).
     pub async fn start(config: Config) -> Result<Self, ServerError> {
         let no_auth = |_| std::future::ready(Ok(None));
         let running = Self::launch(
@@ -150,7 +159,7 @@ impl Running {
             Vec::new(),
             KafkaSettings::default(),
             None,
-            false,
+            Authentication::Unset,
             no_auth,
         )
         .await;
@@ -176,6 +185,7 @@ impl Running {
             bootstrap_expect,
             finalize_without,
             auth,
+            is_auth_off,
             tls,
             master_keys,
             scaler,
@@ -206,7 +216,11 @@ impl Running {
                 tracing::warn!(%address, "TLS is off: passwords and tokens reach this address unencrypted");
             }
         }
-        let is_secured = auth.is_some();
+        let authentication = match auth {
+            Some(_) => Authentication::On,
+            None if is_auth_off => Authentication::Off,
+            None => Authentication::Unset,
+        };
         let enable_auth = |broker: Broker| async move {
             match auth {
                 Some(auth) => broker.enable_auth(auth).await.map_err(StartError::Auth),
@@ -235,7 +249,7 @@ impl Running {
                 java_codec: kafka_java_codec,
             },
             tls,
-            is_secured,
+            authentication,
             enable_auth,
         )
         .await
@@ -255,7 +269,7 @@ impl Running {
         kafka: Vec<(Option<String>, KafkaListener)>,
         kafka_settings: KafkaSettings,
         tls: Option<Tls>,
-        is_secured: bool,
+        authentication: Authentication,
         enable_auth: impl FnOnce(Broker) -> F,
     ) -> Result<Self, E>
     where
@@ -266,6 +280,7 @@ impl Running {
             return Err(ServerError::SeveralNodes(config.nodes).into());
         }
         raise_file_limit();
+        let is_secured = authentication == Authentication::On;
         extra.shutdown_timeout.get_or_insert(DEFAULT_TIMEOUT);
         // Its clients are local programs, which reach these addresses anyway.
         if !is_secured && config.listen.ip().to_canonical().is_loopback() {
@@ -308,7 +323,7 @@ impl Running {
             let opened = Broker::open_with(options, extra).await;
             let broker = opened.map_err(ServerError::from)?;
             // Only now has a node that joins or restores a cluster got its metadata.
-            if !is_secured && !config.allow_anonymous && broker.was_secured().await {
+            if authentication == Authentication::Unset && broker.was_secured().await {
                 broker.close().await;
                 let refused = OpenError::Unusable {
                     path: config.storage.clone(),

@@ -33,7 +33,7 @@ pub struct NodeOptions {
     /// Nodes that are lost for good. The upgrade of data from before 0.8.0 does not wait for them.
     pub finalize_without: Option<Vec<BrokerId>>,
     /// Requires credentials. Default: true for a listener beyond loopback without `allow_anonymous`, and with OIDC or
-    /// `tls_client_ca`.
+    /// `tls_client_ca`. A cluster that has run with authentication runs without it only if this is false.
     pub auth: Option<bool>,
     /// Accepts credentials without TLS beyond loopback, for a node behind a proxy that terminates TLS. Default false.
     pub allow_plaintext: Option<bool>,
@@ -327,6 +327,8 @@ pub struct NodeConfig {
     pub finalize_without: Vec<BrokerId>,
     /// How callers are authenticated; none if they are not.
     pub auth: Option<AuthOptions>,
+    /// Whether [`NodeOptions::auth`] is false.
+    pub(crate) is_auth_off: bool,
     /// The listener's certificate; none for plain HTTP.
     pub tls: Option<TlsFiles>,
     /// The master keys; none without encryption at rest.
@@ -393,6 +395,7 @@ impl NodeConfig {
             scaler: scaler::scaler(&options)?,
             tls: security::tls(&options, &base)?,
             auth: security::auth(&options, &base, kafka.values().map(|it| it.listen))?,
+            is_auth_off: options.auth == Some(false),
             kafka: kafka.remove(""),
             named_kafka: kafka,
             kafka_max_transaction_timeout: kafka::max_transaction_timeout(&options)?,
@@ -499,6 +502,7 @@ impl From<Config> for NodeConfig {
             bootstrap_expect: None,
             finalize_without: Vec::new(),
             auth: None,
+            is_auth_off: false,
             tls: None,
             master_keys: None,
             scaler: Scaler::default(),

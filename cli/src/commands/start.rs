@@ -176,7 +176,7 @@ pub(crate) struct StartArgs {
         hide_env_values = true
     )]
     config: Option<PathBuf>,
-    /// Let anyone who reaches the node read, write and delete records without credentials, even after --auth.
+    /// Let anyone who reaches the node read, write and delete records without any credentials.
     #[arg(long, env = "PILGRIMAGE_ALLOW_ANONYMOUS", hide_env_values = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
     allow_anonymous: Option<bool>,
     /// Whether writing to a topic that does not exist creates it [default: true].

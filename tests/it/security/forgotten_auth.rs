@@ -13,7 +13,7 @@ use crate::support::tls_site::{Process, Site};
 use crate::support::{Node, wait_for};
 
 const BOTH_WAYS: &str = "has run with authentication, which this start would switch off; \
-    start it with --auth, or with --allow-anonymous";
+    start it with --auth, or with --auth=false";
 
 /// Runs `pilgrimage start` in `dir`, and requires that it ends with the refusal instead of becoming ready.
 async fn assert_refused(dir: &Path, storage: &str, flags: &str) {
@@ -28,16 +28,16 @@ async fn assert_refused(dir: &Path, storage: &str, flags: &str) {
 }
 
 #[tokio::test]
-async fn a_secured_directory_starts_only_with_auth_or_allow_anonymous() {
+async fn a_secured_directory_starts_only_if_auth_is_switched_on_or_off() {
     let mut server = Server::start().await;
     server.admin.publish("t", "secret").await.success();
     server.node.kill();
     let dir = server.dir.path();
-    for flags in ["--id one", "--id one --auth=false --kafka-listen 0"] {
+    for flags in ["--id one", "--id one --allow-anonymous --kafka-listen 0"] {
         assert_refused(dir, NODE_ID, flags).await;
     }
 
-    let flags = ["--id", NODE_ID, "--allow-anonymous"];
+    let flags = ["--id", NODE_ID, "--auth=false"];
     let mut open = Node::start_in(&dir.join(NODE_ID), &flags).await;
     let read = Caller::anonymous(&open).read("t").await.ok();
     assert_eq!(read["records"][0]["value"], "secret");

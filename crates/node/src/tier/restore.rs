@@ -68,7 +68,7 @@ pub struct RestoredBackup {
     /// The topics whose records retention deletes within the hour for which a start holds deletion by age, each with
     /// the time from a start now until it first does. Earliest first.
     pub expiring: Vec<(TopicName, Duration)>,
-    /// Whether the cluster has run with authentication, so that a node needs it, or `allow_anonymous`, to start.
+    /// Whether the cluster has run with authentication, so that a node needs the setting `auth` to start.
     pub was_secured: bool,
 }
 
