@@ -1,5 +1,5 @@
 //! Room that is kept for commands that make room (PROTOCOL D3): on a disk that something else has filled to
-//! the last byte, topics can still be deleted.
+//! the last byte, topics and subscriptions can still be deleted.
 
 use std::io;
 use std::path::Path;
@@ -55,6 +55,8 @@ pub(super) fn drop_for(proposal: &Proposal, disk: &dyn Disk, dir: &Path) -> bool
         Proposal::TopicChange { change, .. } => {
             (change.settings.as_ref()).is_some_and(|(command, ..)| deletes(command))
         }
+        // A deleted subscription no longer keeps records from retention.
+        Proposal::Catalog { edit, .. } => edit.only_deletes(),
         // A tiered topic deletes nothing from the disk without it.
         Proposal::Tier { .. } => true,
         _ => false,

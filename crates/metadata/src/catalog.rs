@@ -139,6 +139,12 @@ pub struct CatalogEdit {
 }
 
 impl CatalogEdit {
+    /// Whether it deletes entries, and writes no other than its guard.
+    pub(super) fn only_deletes(&self) -> bool {
+        let mut stored = self.writes.iter().filter(|(_, value)| value.is_some());
+        stored.clone().count() < self.writes.len() && stored.all(|(key, _)| *key == self.expected.0)
+    }
+
     pub(super) fn bytes(&self) -> usize {
         let size = |(key, value): &CatalogEntry| key.len() + value.as_deref().map_or(0, str::len);
         self.writes.iter().map(size).sum()

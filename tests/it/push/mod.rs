@@ -39,7 +39,12 @@ fn forced(name: &str) -> String {
 
 impl Caller {
     /// Requests a subscription to the receiver's path `/NAME`, of all of the topic `NAME` unless `settings` say otherwise.
-    async fn subscribe(&self, name: &str, receiver: &Receiver, settings: Value) -> Reply {
+    pub(crate) async fn subscribe(
+        &self,
+        name: &str,
+        receiver: &Receiver,
+        settings: Value,
+    ) -> Reply {
         let mut body = json!({"topics": [name], "start": "earliest", "url": format!("{}/{name}", receiver.url)});
         let settings = settings.as_object().unwrap().clone();
         body.as_object_mut().unwrap().extend(settings);

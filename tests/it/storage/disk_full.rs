@@ -10,6 +10,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use crate::support::caller::{Caller, Reply};
+use crate::support::receiver::{Receiver, status};
 use crate::support::{Node, wait_until};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,6 +124,49 @@ async fn a_trim_and_a_lower_limit_each_free_a_full_disk_whose_records_are_in_one
         client.publish(&topic, &record, &options).await.unwrap();
         drop(hog);
         std::fs::remove_file(&inside).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_way_to_give_up_unfinished_work_frees_a_full_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start_on_small_disk(dir.path(), "64m").await;
+    let (api, receiver) = (Caller::anonymous(&node), Receiver::start(|_| status(503)));
+    let hog = format!("/proc/{}/root{}/hog", node.pid(), node.storage().display());
+    for name in ["unsubscribed", "deleted", "careless"] {
+        let settings = json!({"retention_ms": 1, "segment_bytes": 1 << 20});
+        api.create(name, settings).await;
+        let queue = format!("/v1/queues/{name}");
+        match name {
+            "unsubscribed" => api.subscribe(name, &receiver, json!({})).await.success(),
+            _ => api.put(&queue, json!({})).await.success(),
+        };
+        for _ in 0..24 {
+            api.publish(name, &"x".repeat(512 << 10)).await.success();
+        }
+        let mut file = std::fs::File::create(&hog).unwrap();
+        while file.write_all(&[1; 4096]).is_ok() {}
+        let reply = match name {
+            "unsubscribed" => api.delete(&format!("/v1/subscriptions/{name}")).await,
+            "deleted" => api.delete(&queue).await,
+            _ => api.put(&queue, json!({"keep_unfinished": false})).await,
+        };
+        reply.success();
+        wait_until(&format!("the space of {name}"), || async {
+            api.publish("other", "small").await.is_success()
+                && api
+                    .get(&format!("/v1/topics/{name}/partitions"))
+                    .await
+                    .json()["partitions"][0]["log_start"]
+                    == 24
+        })
+        .await;
+        drop(file);
+        std::fs::remove_file(&hog).unwrap();
+        wait_until("the measurement of the free space", || async {
+            Some(32 << 20) < api.get("/v1/node").await.json()["disk_free"].as_u64()
+        })
+        .await;
     }
 }
 
