@@ -141,3 +141,18 @@ tests:
         eval_time: 6m
         exp_samples:
           - { labels: '{alertname="UnfinishedWorkFillsDisk",instance="a"}', value: 1 }
+
+  - name: a disk that fills within a day is noticed hours before it is nearly full
+    interval: 1m
+    input_series:
+      - { series: 'up{job="pilgrimage",instance="fills"}', values: 1x300 }
+      - { series: 'pilgrimage_controller{job="pilgrimage"}', values: 1x300 }
+      - { series: 'pilgrimage_disk_free_bytes{job="pilgrimage",instance="fills"}', values: 600-1x300 }
+      - { series: 'pilgrimage_disk_free_bytes{job="pilgrimage",instance="steady"}', values: 300x300 }
+      - { series: 'pilgrimage_disk_bytes{job="pilgrimage",instance="fills"}', values: 1000x300 }
+      - { series: 'pilgrimage_disk_bytes{job="pilgrimage",instance="steady"}', values: 1000x300 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 4h
+        exp_samples:
+          - { labels: '{alertname="DiskFillsUp",instance="fills"}', value: 1 }

@@ -8,7 +8,7 @@ from scenarios import scenario
 from traffic import healthy_traffic, put
 
 # A crowded test machine can really have these troubles.
-OF_THE_MACHINE = {"DiskNearlyFull", "NodeSlow", "RequestsRefused"}
+OF_THE_MACHINE = {"DiskFillsUp", "DiskNearlyFull", "NodeSlow", "RequestsRefused"}
 ALL_CONSUMERS_WORK = """
     count(count by (kind) (pilgrimage_consumer_health_seconds{kind!="schedule",state="healthy"})) == 3
     and on () rate(pilgrimage_subscription_delivered_total[1m]) > 0
@@ -51,6 +51,8 @@ def a_healthy_cluster_raises_nothing_for_two_minutes() -> None:
     disk = shutil.disk_usage(".")
     if disk.free < 0.12 * disk.total:
         raised.discard("DiskNearlyFull")
+    if disk.free < 0.42 * disk.total:
+        raised.discard("DiskFillsUp")
     equal(raised, set())
     equal([it["name"] for it in rules_of(prometheus.get("rules")) if it["health"] != "ok"], [])
 

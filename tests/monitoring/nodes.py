@@ -18,14 +18,15 @@ __attribute__((constructor)) static void leak(void) {
 """
 
 
-@scenario("soak", "DiskNearlyFull", "RequestsRefused", "KafkaRequestsFail")
+@scenario("soak", "DiskFillsUp", "DiskNearlyFull", "RequestsRefused", "KafkaRequestsFail")
 def the_disk_fills() -> None:
     node = Node()
     restart(node, "unshare", "--user", "--map-root-user", "--mount", "sh", "-c", 'mount -t tmpfs -o size=48m,mode=700 tmpfs one && exec "$@"', "sh")
     node.create("filler")
     prometheus = Prometheus([node])
-    prometheus.clears("DiskNearlyFull", "RequestsRefused", "KafkaRequestsFail")
+    prometheus.clears("DiskFillsUp", "DiskNearlyFull", "RequestsRefused", "KafkaRequestsFail")
     repeat(lambda: node.post("/v1/topics/filler/records", [{"value": os.urandom(1 << 18).hex()}]), 0.05)
+    prometheus.fires("DiskFillsUp")
     prometheus.fires("DiskNearlyFull")
     prometheus.fires("RequestsRefused")
     Path("record").write_bytes(os.urandom(1 << 19))

@@ -107,6 +107,15 @@ groups:
         annotations:
           summary: "Less than a tenth of the disk of {{ $labels.instance }} is free."
           runbook_url: src/docs/troubleshooting.md#the-disk-is-full
+      - alert: DiskFillsUp
+        expr: >-
+          pilgrimage_disk_free_bytes{job="pilgrimage"} / pilgrimage_disk_bytes{job="pilgrimage"} < 0.4
+          and predict_linear(pilgrimage_disk_free_bytes{job="pilgrimage"}[6h], 86400) < 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "At its recent rate, the disk of {{ $labels.instance }} will be full within a day."
+          runbook_url: src/docs/troubleshooting.md#the-disk-is-full
       - alert: UnfinishedWorkFillsDisk
         expr: pilgrimage_held_bytes{job="pilgrimage"} / pilgrimage_held_limit_bytes{job="pilgrimage"} > 0.25
         for: 5m
