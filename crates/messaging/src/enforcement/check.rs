@@ -21,7 +21,7 @@ use pilgrimage_core::record::{
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Partition, TopicName, TopicPartition, limits};
 use pilgrimage_metadata::{Catalog, TopicEntry};
-use pilgrimage_node::node::{Topic, TopicError};
+use pilgrimage_node::node::{Claim, Topic, TopicError};
 use pilgrimage_schema::Registry;
 use pilgrimage_schema::wire::{self, Framed, SchemaKey};
 use pilgrimage_schema::{Compiled, SubjectName, TopicSchema, Violation};
@@ -45,6 +45,7 @@ pub struct Checked {
     pub(crate) was_missing: bool,
     pub(crate) trace: Option<TraceContext>,
     pub(crate) compress: bool,
+    pub(crate) claim: Claim,
 }
 
 impl Checked {
@@ -69,6 +70,7 @@ impl Checked {
             was_missing: false,
             trace: None,
             compress: false,
+            claim: Claim::NewWork,
         }
     }
 }
@@ -280,6 +282,7 @@ fn assemble(mut records: Vec<Addressed>, keys: Keys, values: Encoded, encode: bo
         was_missing: false,
         trace: None,
         compress: false,
+        claim: Claim::NewWork,
     }
 }
 

@@ -11,8 +11,8 @@ use super::{Once, Placed, Writer};
 use crate::ProduceError;
 use pilgrimage_core::record::{Batch, Record};
 use pilgrimage_core::types::{Acks, Offset, Partition, limits};
-use pilgrimage_node::node::Topic;
 use pilgrimage_node::node::rpc::{NotLeader, PartitionKey, ask, bare};
+use pilgrimage_node::node::{Claim, Topic};
 use pilgrimage_node::partition::{
     AppendError, AppendRequest, Appended, PartitionHandle, lacks_key,
 };
@@ -115,7 +115,7 @@ impl Writer {
             Err(error) => return Ok(Err(error)),
         };
         match self
-            .append_reserved(handle, reservation, request, Acks::All)
+            .append_claiming(handle, reservation, request, Acks::All, Claim::Redrive)
             .await
         {
             Err(AppendError::NotLeader { .. }) => Err(NotLeader::default()),

@@ -175,15 +175,13 @@ impl Writer {
         partial_wait: Option<Duration>,
         placed: &mut Vec<Option<Placed>>,
     ) -> Result<Produced, ProduceError> {
-        let (acks, expected) = (how.acks, how.expected);
+        let (acks, expected, claim) = (how.acks, how.expected, checked.claim);
         let Prepared {
             topic,
             marking,
             retry,
             now,
-        } = self
-            .prepare(topic, &mut checked, how, limit, Claim::NewWork)
-            .await?;
+        } = self.prepare(topic, &mut checked, how, limit, claim).await?;
         let (records, key) = (checked.records, marking.extension.key.as_ref());
         let mut single = batching::single(&topic, &records, now, &marking)?;
         let mut built = match single {
@@ -200,7 +198,10 @@ impl Writer {
         if let Some((partition, batch)) = single {
             let (batches, expected) = (vec![owned(batch)], retry.expected(expected));
             let request = AppendRequest { batches, expected };
-            let appended = self.append(&topic, partition, request, acks).await;
+            let appended = match claim {
+                Claim::NewWork => self.append(&topic, partition, request, acks).await,
+                _ => (self.append_routed(&topic, partition, request, acks, claim)).await,
+            };
             let appended = retry.conclude(appended.map_err(ProduceError::from));
             self.note_key(&topic, key, appended.as_ref().err());
             let Some(batch) = appended?.pop().filter(|_| acks != Acks::None) else {

@@ -12,7 +12,7 @@ use pilgrimage_core::record::{Lineage, Record, RedrivenCopy, StoredRecord, hash_
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::types::{Code, Offset, Partition, Timestamp, TopicName};
 use pilgrimage_engine::queue::{Position, RetriedAs};
-use pilgrimage_node::node::{Topic, TopicError};
+use pilgrimage_node::node::{Claim, Topic, TopicError};
 
 /// How often a key is looked up if writes come between the lookup and the append.
 const ATTEMPTS: usize = 8;
@@ -271,6 +271,7 @@ impl Redrive<'_> {
             .enforcement
             .check_records(&topic.name, vec![(to, copy)], false)
             .await?;
+        checked.claim = Claim::Redrive;
         // The topic accepted the message once, whatever its schema is now.
         if checked.refusal.is_some()
             && self
