@@ -16,7 +16,7 @@ use crate::queues::{Nothing, Queues, Reserve, find, keep, set_filtered};
 use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::{Demand, Reservation, Stretch};
 
-/// The least time between two writes for partitions without a match. Until then, retention keeps their records.
+/// The time between two writes for partitions without a match, except after a burst. Until then, retention keeps their records.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Finishes the records that the stretches exclude.

@@ -2,7 +2,6 @@
 
 mod slicing;
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,6 +11,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::time::MissedTickBehavior;
 
 use self::slicing::Turn;
 use super::read::read;
@@ -35,6 +35,8 @@ const SCANNING_SUBSCRIBERS: usize = 16;
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// How often subscribers that have stopped are removed.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
+/// The least time between two flushes that a burst of records causes.
+const BURST_FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Asks for a subscriber's next stretches.
 pub(super) struct Collect {
@@ -82,6 +84,7 @@ impl Router {
             subscriptions: None,
             turns: Turns::default(),
             work: FuturesUnordered::new(),
+            unflushed_bytes: 0,
         };
         tasks.spawn("router", task.run(receiver));
         Self {
@@ -122,6 +125,8 @@ struct Member {
     subscriber: Arc<Subscriber>,
     wake: watch::Sender<u64>,
     partitions: BTreeSet<PartitionKey>,
+    /// Whether its next request gets the stretches without a match too.
+    must_flush: bool,
 }
 
 impl Member {
@@ -145,6 +150,8 @@ struct Source {
     may_have_grown: bool,
     is_reading_head: bool,
     is_sweeping: bool,
+    /// Whether it has a share in [`Task::unflushed_bytes`].
+    is_unflushed: bool,
 }
 
 impl Source {
@@ -194,6 +201,8 @@ struct Task {
     /// The subscribers that are apart. Some may have caught up since, in the turns of others.
     turns: Turns,
     work: FuturesUnordered<BoxFuture<'static, Event>>,
+    /// What was read since the last flush for a burst.
+    unflushed_bytes: u64,
 }
 
 fn unclean_epoch(view: &View, key: PartitionKey) -> Option<LeaderEpoch> {
@@ -210,6 +219,8 @@ fn is_redriven(stored: &StoredRecord) -> bool {
 impl Task {
     async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
         let mut prune = tokio::time::interval(PRUNE_INTERVAL);
+        let mut flush = tokio::time::interval(BURST_FLUSH_INTERVAL);
+        flush.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 request = requests.recv() => match request {
@@ -229,21 +240,42 @@ impl Task {
                     Event::TurnDue(turn) => self.await_turn(turn.key, turn.id),
                 },
                 _ = prune.tick() => self.prune(),
+                _ = flush.tick(), if self.has_read_burst() => self.flush_burst(),
             }
             self.start_turns();
         }
     }
 
+    /// Excluded records count as unfinished work until they are flushed, and must not bring their topic near its limit.
+    fn has_read_burst(&self) -> bool {
+        self.queues.node.space().held.load().limit / 16 < self.unflushed_bytes
+    }
+
+    fn flush_burst(&mut self) {
+        self.unflushed_bytes = 0;
+        for source in self.sources.values_mut().filter(|it| it.is_unflushed) {
+            source.is_unflushed = false;
+            for id in source.table.subscribers() {
+                if let Some(member) = self.members.get_mut(&id) {
+                    member.must_flush = true;
+                    member.wake();
+                }
+            }
+        }
+    }
+
     fn collect(&mut self, request: Collect) -> Collected {
         let (id, view) = (request.id, self.queues.node.view());
-        if let Entry::Vacant(entry) = self.members.entry(id) {
+        let member = self.members.entry(id).or_insert_with(|| {
             self.latest.insert(request.subscriber.queue.clone(), id);
-            entry.insert(Member {
+            Member {
                 subscriber: request.subscriber,
                 wake: request.wake,
                 partitions: BTreeSet::new(),
-            });
-        }
+                must_flush: false,
+            }
+        });
+        let is_flush = std::mem::take(&mut member.must_flush) || request.is_flush;
         for restart in &request.demand.restarts {
             self.join(id, restart, &view);
         }
@@ -260,7 +292,7 @@ impl Task {
             let has_leader = record.is_some_and(|it| it.leader.is_some());
             // A replay is refused until the queue has finished the records of earlier filters, also the excluded ones.
             let is_due = has_leader
-                && (request.is_flush || table.has_matches(id) || table.has_earlier_filters(id))
+                && (is_flush || table.has_matches(id) || table.has_earlier_filters(id))
                 && !request.demand.crowded.contains(&(topic, partition));
             let Some(stretch) = table.stretch(id, (topic, partition), is_due) else {
                 continue;
@@ -315,6 +347,7 @@ impl Task {
             may_have_grown: true,
             is_reading_head: false,
             is_sweeping: false,
+            is_unflushed: false,
         });
         member.partitions.insert(key);
         let table = &mut source.table;
@@ -413,6 +446,10 @@ impl Task {
             return;
         };
         source.table.limit(bytes);
+        for stored in found.iter().flat_map(|it| it.0.records.iter().flatten()) {
+            self.unflushed_bytes += stored.record.size() as u64;
+            source.is_unflushed = true;
+        }
         let matched = found.as_mut().map(|it| source.table.distribute(&mut it.0));
         let chunk = found.as_ref().map(|it| &it.0);
         if read.is_sweep {
