@@ -24,6 +24,7 @@ use crate::read::keys::many::FindTexts;
 use crate::read::peer::{Bounds, Fetch, Resolve};
 use crate::read::remote_watch;
 use crate::read::sparse::FetchSparse;
+use crate::retention_floor::kept_space::{self, FindExcess};
 use crate::topics::{Describe, Trim, letters};
 use crate::transactions::requests::{Decide, Finish, Judge};
 use crate::transactions::two_phase;
@@ -137,6 +138,12 @@ pub async fn serve(messaging: &Messaging, path: &str, bytes: Bytes) -> Served {
         ReadAnnouncements::PATH => plain(bytes, |ask| coordinators.serve_announcements(ask)).await,
         Reserve::PATH => plain(bytes, |ask| coordinators.objects.serve_reserve(ask)).await,
         DescribeCopy::PATH => plain(bytes, |ask| messaging.mirrors.serve_describe(ask)).await,
+        FindExcess::PATH => {
+            plain(bytes, |_: FindExcess| async {
+                kept_space::excess(&messaging.node)
+            })
+            .await
+        }
         Trim::PATH => plain(bytes, |ask| topics.serve_trim(ask)).await,
         Describe::PATH => plain(bytes, |ask: Describe| topics.led(ask.topics)).await,
         ReadConsumerHistory::PATH => {

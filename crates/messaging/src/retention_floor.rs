@@ -1,5 +1,6 @@
-//! Tells retention and compaction from which offsets queues still need records, and measures what that keeps on this
-//! node's disk (PROTOCOL Q7).
+//! Tells retention and compaction from which offsets queues still need records (PROTOCOL Q7).
+
+pub(crate) mod kept_space;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -13,7 +14,7 @@ use crate::queues::Queues;
 use crate::queues::results::records::results_topic;
 use pilgrimage_core::types::{GroupName, LeaderEpoch, Offset, Partition, TopicId, TopicName};
 use pilgrimage_node::node::rpc::PartitionKey;
-use pilgrimage_node::node::{HeldTopic, Holder, Node, Topic};
+use pilgrimage_node::node::{Holder, Node, Topic};
 use pilgrimage_node::partition::PartitionHandle;
 use pilgrimage_node::replica::{FirstNeeded, Floor, Needed, Replicas};
 
@@ -21,6 +22,8 @@ use pilgrimage_node::replica::{FirstNeeded, Floor, Needed, Replicas};
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Partitions that are searched at once.
 const SEARCHES: usize = 8;
+/// The most consumers that health names for one topic.
+const NAMED_HOLDERS: usize = 5;
 
 type Key = (TopicId, Partition);
 
@@ -28,19 +31,23 @@ fn key_of(log: &PartitionHandle) -> Key {
     (log.reader().topic_id(), log.name().partition)
 }
 
-/// For each partition, the first offset that a consumer needs, and that consumer.
+/// For each partition, the consumers that are furthest behind, in the order of the first offsets that they need.
 #[derive(Default)]
-struct Firsts(BTreeMap<Key, (Offset, Holder)>);
+struct Firsts(BTreeMap<Key, Vec<(Offset, Holder)>>);
 
 impl Firsts {
     fn add(&mut self, key: Key, offset: Offset, holder: &Holder) {
-        if self.0.get(&key).is_none_or(|(first, _)| offset < *first) {
-            self.0.insert(key, (offset, holder.clone()));
+        let firsts = self.0.entry(key).or_default();
+        match firsts.iter_mut().find(|it| it.1 == *holder) {
+            Some((first, _)) => *first = offset.min(*first),
+            None => firsts.push((offset, holder.clone())),
         }
+        firsts.sort_by_key(|it| it.0);
+        firsts.truncate(NAMED_HOLDERS);
     }
 
     fn offset(&self, key: Key) -> Offset {
-        self.0.get(&key).map_or(Offset(u64::MAX), |it| it.0)
+        self.0.get(&key).map_or(Offset(u64::MAX), |it| it[0].0)
     }
 }
 
@@ -108,7 +115,7 @@ impl RetentionFloor {
             // What was reported before tells nothing of queues that are created from now on.
             (*survey, *searches) = Default::default();
             self.replicas.retention_floor().send_replace(None);
-            return self.node.space().hold(Vec::new());
+            return self.node.space().hold(Vec::new(), Vec::new());
         }
         let ends = logs
             .iter()
@@ -156,13 +163,14 @@ impl RetentionFloor {
         let floor = Floor {
             retention: (ends.map(|(key, end)| (*key, survey.retention.offset(*key).min(*end))))
                 .collect(),
-            compaction: (survey.compaction.0.iter().map(|(key, it)| (*key, it.0))).collect(),
+            compaction: (survey.compaction.0.iter().map(|(key, it)| (*key, it[0].0))).collect(),
         };
         self.replicas
             .retention_floor()
             .send_replace(Some(Arc::new(floor)));
         let held = self.measure(&logs, survey).await;
-        self.node.space().hold(held);
+        let elsewhere = self.limits_elsewhere(&held).await;
+        self.node.space().hold(held, elsewhere);
     }
 
     /// Leaves one search for each of the logs that is in a dead-letter topic.
@@ -220,49 +228,6 @@ impl RetentionFloor {
             tracing::debug!(partition = %log.name(), %error, "retention waits for a search of dead letters");
         }
         (key_of(log), search)
-    }
-
-    /// What each topic keeps for its consumers. The node's own topics are never refused, so they do not count.
-    async fn measure(
-        &self,
-        logs: &[(Arc<Topic>, PartitionHandle)],
-        survey: &Survey,
-    ) -> Vec<HeldTopic> {
-        let mut held = Vec::new();
-        for of_topic in logs.chunk_by(|one, next| Arc::ptr_eq(&one.0, &next.0)) {
-            let (entry, mut parts) = (&of_topic[0].0.entry, Vec::new());
-            if entry.name.is_internal() {
-                continue;
-            }
-            for (topic, log) in of_topic {
-                let [retention, compaction] =
-                    [&survey.retention, &survey.compaction].map(|firsts| {
-                        let first = firsts.0.get(&key_of(log));
-                        first.filter(|it| it.0 < log.reader().high_watermark())
-                    });
-                let mut largest = None;
-                if let Some((first, holder)) = retention {
-                    largest = Some((
-                        self.replicas.kept_from_retention(topic, log, *first).await,
-                        holder,
-                    ));
-                }
-                if let Some((first, holder)) = compaction.filter(|_| topic.cleanup.compacts()) {
-                    let part = (log.reader().uncompacted_bytes(*first), holder);
-                    largest = largest.into_iter().chain([part]).max_by_key(|it| it.0);
-                }
-                parts.extend(largest);
-            }
-            if let Some((_, holder)) = parts.iter().max_by_key(|it| it.0) {
-                held.push(HeldTopic {
-                    id: entry.id,
-                    name: entry.name.clone(),
-                    bytes: parts.iter().map(|it| it.0).sum(),
-                    holder: (*holder).clone(),
-                });
-            }
-        }
-        held
     }
 
     /// The lookup that each run of compaction makes, because it cannot rely on the last round.

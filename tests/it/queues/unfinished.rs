@@ -13,6 +13,7 @@ use crate::support::caller::{Caller, Reply};
 use crate::support::cluster::{Cluster, Seat};
 use crate::support::fake_clock::retention_runs;
 use crate::support::kafka::{Connection, batch, text};
+use crate::support::receiver::{Receiver, status};
 use crate::support::{ANY_PORT, Node, command, wait_for, wait_until};
 
 /// Unfinished work may keep ten of the large records.
@@ -225,6 +226,107 @@ async fn letters_are_redriven_into_a_topic_that_refuses_other_writes() {
     let redriven = api.post("/v1/queues/mails/redrive", json!({})).await;
     assert_eq!(redriven.success().json()["redriven"], 2);
     finish(&api, "mails", 22, "accept").await;
+}
+
+#[tokio::test]
+async fn a_job_without_a_letter_is_retried_in_a_topic_that_refuses_other_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_node, api) = start(dir.path()).await;
+    short_lived(&api, "mails").await;
+    let settings = json!({"topics": ["mails"], "dead_letter": ""});
+    for queue in ["mails", "idle"] {
+        let path = format!("/v1/queues/{queue}");
+        api.put(&path, settings.clone()).await.success();
+    }
+    let job = json!({"jobs": [{"value": 1}]});
+    let submitted = api.post("/v1/queues/mails/jobs", job).await;
+    let id = submitted.success().json()["ids"][0].take();
+    finish(&api, "mails", 1, "reject").await;
+    write(&api, "mails", 20).await.success();
+    health_says(&api, "topic mails refuses writes").await;
+
+    let retry = format!("/v1/queues/mails/jobs/{}/retry", id.as_str().unwrap());
+    api.post(&retry, json!({})).await.success();
+    finish(&api, "mails", 21, "accept").await;
+}
+
+#[tokio::test]
+async fn health_names_every_consumer_that_keeps_much_of_a_topic() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_node, api) = start(dir.path()).await;
+    short_lived(&api, "t").await;
+    for queue in ["first", "second", "busy"] {
+        let path = format!("/v1/queues/{queue}");
+        api.put(&path, json!({"topics": ["t"]})).await.success();
+    }
+    for _ in 0..8 {
+        write(&api, "t", 1).await.success();
+    }
+    finish(&api, "second", 1, "accept").await;
+    finish(&api, "busy", 7, "accept").await;
+    let named = "queue set first --keep-unfinished false`. Next in line with unfinished work there: queue second\"";
+    health_says(&api, named).await;
+}
+
+#[tokio::test]
+async fn a_burst_that_a_filter_excludes_is_not_kept_for_its_subscription() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_node, api) = start(dir.path()).await;
+    short_lived(&api, "t").await;
+    let receiver = Receiver::start(|_| status(200));
+    let filter = json!({"filter": {"key": "acme"}});
+    api.subscribe("t", &receiver, filter).await.success();
+    // Otherwise each burst would stay for a minute, and all of them for longer than a wait lasts.
+    wait_until("the removal of five bursts", || async {
+        let partition = &api.get("/v1/topics/t/partitions").await.json()["partitions"][0];
+        if partition["log_start"] == partition["high_watermark"] {
+            write(&api, "t", 20).await;
+        }
+        100 <= partition["log_start"].as_u64().unwrap()
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_leader_refuses_writes_for_which_a_follower_has_no_room() {
+    let mut cluster = Cluster::adjusted(|seat| {
+        seat.environment
+            .push(("TEST_TUNING", "interval_ms=100".into()));
+    })
+    .await;
+    let topic = "mails".parse().unwrap();
+    short_lived(&cluster.caller(0), "mails").await;
+    cluster.in_sync("mails", 3).await;
+    let leader = cluster.leader(&topic, 0).await;
+    let (api, small) = (cluster.caller(leader), (leader + 1) % 3);
+    cluster.kill(&[small]);
+    cluster.seats[small].environment.pop();
+    tune(&mut cluster.seats[small]);
+    cluster.run(&[small]).await;
+    cluster.in_sync("mails", 3).await;
+    api.put("/v1/queues/mails", json!({})).await.success();
+    // A follower seals a segment when it gets the next record.
+    for count in [20, 1] {
+        write(&api, "mails", count).await.success();
+    }
+
+    let name = &cluster.seats[small].name;
+    let why = format!("on node {name}, topic mails refuses writes");
+    wait_until("the leader's refusal", || async {
+        // A write that is refused in any case adds no message.
+        let path = "/v1/topics/mails/publish?partition=0&expected_offset=0";
+        let reply = api.send(Method::POST, path, &[], "x").await;
+        reply.status == 507 && reply.body.contains(&why)
+    })
+    .await;
+    api.publish("other", "small").await.success();
+
+    // A node that is down stops no topic.
+    cluster.kill(&[small]);
+    wait_until("a write", || async {
+        write(&api, "mails", 1).await.is_success()
+    })
+    .await;
 }
 
 #[tokio::test]

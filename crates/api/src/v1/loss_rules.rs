@@ -129,7 +129,10 @@ pub fn verdict(
             items(old).iter().any(|it| !items(new).contains(it)),
             "gives up a topic's unfinished messages",
         ),
-        "keep_unfinished" => (*new == false, "lets retention delete unfinished messages"),
+        "keep_unfinished" => (
+            *new == false,
+            "lets retention delete unfinished messages and pending dead letters",
+        ),
         "dead_letter" => (*new == "", "discards failed messages"),
         "latest_per_key" => (true, "skips replaced messages"),
         "give_up_after" | "max_deliveries" => (shrinks, "gives up on records sooner"),

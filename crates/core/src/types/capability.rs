@@ -52,7 +52,7 @@ capabilities! {
     10 Priorities       "The mark of a priority's topic, what follows from it in the metadata, and the request whether a queue takes that priority."
     10 RejectedStacks   "The request that rejects jobs once their stack traces have room."
     10 ReserveWrites    "A forwarded append of progress or dead letters may take a part of the disk's reserve."
-    10 UnfinishedWork   "The request for what retention and compaction must keep for each queue."
+    10 UnfinishedWork   "The requests for what retention and compaction must keep for each queue, and whether a replica has room for it."
     10 ResultErrors     "A finished job stores why it has no result."
     10 Tasks            "The request that takes jobs with their failures, and the one that declares the schedules of tasks."
     10 StartSkips       "The floor of leader epochs and producer ids that each start raises, and the generations of a queue's starts."

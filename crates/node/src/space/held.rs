@@ -2,6 +2,8 @@
 
 use std::cmp::Reverse;
 
+use serde::{Deserialize, Serialize};
+
 use super::Claim;
 use pilgrimage_core::tuning;
 use pilgrimage_core::types::{GroupName, TopicId, TopicName};
@@ -10,7 +12,7 @@ use pilgrimage_core::types::{GroupName, TopicId, TopicName};
 const NAMED: usize = 3;
 
 /// The queue or subscription for which records are kept.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Holder {
     /// They are its unfinished messages.
     Messages(GroupName),
@@ -19,6 +21,15 @@ pub enum Holder {
 }
 
 impl Holder {
+    /// Such as `queue mails`.
+    fn name(&self) -> String {
+        let (Self::Messages(queue) | Self::Letters(queue)) = self;
+        match queue.subscription() {
+            Some(name) => format!("subscription {name}"),
+            None => format!("queue {queue}"),
+        }
+    }
+
     /// Says who it is, and what frees the records in this topic.
     pub fn advice(&self, topic: &TopicName) -> String {
         let (Self::Messages(queue) | Self::Letters(queue)) = self;
@@ -45,7 +56,7 @@ impl Holder {
 }
 
 /// What the replicas of one topic on this node keep for its consumers.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldTopic {
     /// The topic's id.
     pub id: TopicId,
@@ -55,10 +66,22 @@ pub struct HeldTopic {
     pub bytes: u64,
     /// The consumer that is furthest behind in the largest of those parts.
     pub holder: Holder,
+    /// The next consumers that keep much of that part, whose work must end too.
+    pub others: Vec<Holder>,
+}
+
+impl HeldTopic {
+    fn advice(&self) -> String {
+        let (advice, others) = (self.holder.advice(&self.name), self.others.iter());
+        match Vec::from_iter(others.map(Holder::name)).join(", ") {
+            names if names.is_empty() => advice,
+            names => format!("{advice}. Next in line with unfinished work there: {names}"),
+        }
+    }
 }
 
 /// What all topics on this node keep for their consumers.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Held {
     /// The sum over the topics.
     pub bytes: u64,
@@ -68,11 +91,20 @@ pub struct Held {
     finishing_limit: u64,
     /// The topics that make up nearly all of the sum, largest first.
     large: Vec<HeldTopic>,
+    /// Whether only the reserve is left. Other nodes then go on without this one.
+    is_short: bool,
+    /// The other nodes that [are at their limit](Self::binds_leaders) and have replicas of those topics, by name.
+    #[serde(skip)]
+    elsewhere: Vec<(String, Self)>,
 }
 
 impl Held {
     /// `free` is the free space of the disk, of which producers must leave `reserve`.
-    pub fn new(mut topics: Vec<HeldTopic>, free: u64, reserve: u64) -> Self {
+    pub fn new(
+        mut topics: Vec<HeldTopic>,
+        (free, reserve): (u64, u64),
+        elsewhere: Vec<(String, Self)>,
+    ) -> Self {
         let bytes = topics.iter().map(|it| it.bytes).sum();
         let half_of = |room: u64| {
             let half = usize::try_from(room / 2).unwrap_or(usize::MAX);
@@ -94,11 +126,27 @@ impl Held {
             limit,
             finishing_limit: half + half / 4,
             large: topics,
+            is_short: free < reserve,
+            elsewhere,
         }
+    }
+
+    /// Whether the leaders of its large topics must refuse writes for this node's sake.
+    pub fn binds_leaders(&self) -> bool {
+        self.limit < self.bytes && !self.is_short
     }
 
     /// Why the topic refuses such a write, if it does.
     pub fn refusal(&self, topic: TopicId, claim: Claim) -> Option<String> {
+        self.own_refusal(topic, claim).or_else(|| {
+            self.elsewhere.iter().find_map(|(node, held)| {
+                let why = held.own_refusal(topic, claim)?;
+                Some(format!("on node {node}, {why}"))
+            })
+        })
+    }
+
+    fn own_refusal(&self, topic: TopicId, claim: Claim) -> Option<String> {
         let most = match claim {
             Claim::NewWork => self.limit,
             Claim::Finishing => self.finishing_limit,
@@ -111,8 +159,8 @@ impl Held {
         let mut why = self.describe(topic);
         // Its own remedy may not help, as when its messages only wait for room among the dead letters.
         if let Some(largest) = self.large.first().filter(|it| it.id != topic.id) {
-            let advice = largest.holder.advice(&largest.name);
-            why += &format!(". The most is kept in topic {}: {advice}", largest.name);
+            let (name, advice) = (&largest.name, largest.advice());
+            why += &format!(". The most is kept in topic {name}: {advice}");
         }
         Some(why)
     }
@@ -129,17 +177,21 @@ impl Held {
     }
 
     fn describe(&self, topic: &HeldTopic) -> String {
+        let (name, advice) = (&topic.name, topic.advice());
+        let [own, all, limit] =
+            [topic.bytes, self.bytes, self.limit].map(|it| it.div_ceil(1 << 20));
+        if self.is_short {
+            return format!(
+                "unfinished work keeps {own} MiB of topic {name} from retention or compaction: {advice}"
+            );
+        }
         let verb = match self.limit < self.bytes {
             true => "refuses",
             false => "will refuse",
         };
-        let [own, all, limit] =
-            [topic.bytes, self.bytes, self.limit].map(|it| it.div_ceil(1 << 20));
         format!(
-            "topic {} {verb} writes, because unfinished work keeps {own} MiB of it from retention or compaction (all \
-             topics keep {all} MiB, and the limit is {limit} MiB, which is half of the usable free disk space): {}",
-            topic.name,
-            topic.holder.advice(&topic.name)
+            "topic {name} {verb} writes, because unfinished work keeps {own} MiB of it from retention or compaction (all \
+             topics keep {all} MiB, and the limit is {limit} MiB, which is half of the usable free disk space): {advice}"
         )
     }
 }
@@ -165,9 +217,10 @@ mod tests {
             name: format!("t{index}").parse().unwrap(),
             bytes: size * MIB,
             holder: Holder::Messages("mails".parse().unwrap()),
+            others: Vec::new(),
         });
         let free = 1600 - sizes.iter().sum::<u64>();
-        Held::new(topics.collect(), free * MIB, reserve * MIB)
+        Held::new(topics.collect(), (free * MIB, reserve * MIB), Vec::new())
     }
 
     fn refused(sizes: &[u64], claim: Claim) -> Vec<usize> {
@@ -201,6 +254,14 @@ mod tests {
         let is_refused = |topic, claim| held.refusal(id(topic), claim).is_some();
         assert!(is_refused(1, Claim::NewWork));
         assert!(!is_refused(0, Claim::NewWork) && !is_refused(1, Claim::Finishing));
+    }
+
+    #[test]
+    fn a_node_whose_disk_is_full_neither_stops_the_leaders_nor_says_that_it_does() {
+        assert!(held_beside(&[400], 1200).binds_leaders());
+        let full = held_beside(&[400], 1201);
+        assert!(!full.binds_leaders());
+        assert!(full.problems()[0].starts_with("unfinished work keeps 400 MiB of topic t0"));
     }
 
     #[test]

@@ -51,15 +51,15 @@ impl Space {
         }
     }
 
-    /// Takes in what these topics keep for their consumers now.
-    pub fn hold(&self, topics: Vec<HeldTopic>) {
+    /// Takes in what these topics keep for their consumers now, and the other nodes at which they are over the limit.
+    pub fn hold(&self, topics: Vec<HeldTopic>, elsewhere: Vec<(String, Held)>) {
         let total = self.total.load(Ordering::Relaxed);
         let free = match total {
             // A disk that cannot be asked is not called full.
             0 => u64::MAX,
             _ => self.free.load(Ordering::Relaxed),
         };
-        let held = Held::new(topics, free, kept_free(total));
+        let held = Held::new(topics, (free, kept_free(total)), elsewhere);
         self.held.store(Arc::new(held));
     }
 
