@@ -3,6 +3,7 @@
 import asyncio
 import gzip
 import inspect
+import json
 import socket
 import ssl
 import subprocess
@@ -15,6 +16,8 @@ from urllib.parse import urlsplit
 import pytest
 from pilgrimage import AsyncClient, Client, InvalidError, UnavailableError
 from pilgrimage._access import Access, base_url
+from pilgrimage._standby import Standby
+from pilgrimage._standby_process import Renewer
 from pilgrimage.testing import Node
 from support import TIMEOUT, first_of_each, proxy, serving, values
 from test_lifecycle import run
@@ -100,6 +103,39 @@ def test_no_proxy_can_have_a_star_or_a_scheme(environment, exempt, is_direct):
     assert (Access(["http://node.test:81"], None, None, None, None).routes["http://node.test:81"].proxy is None) == is_direct
 
 
+@pytest.mark.parametrize(
+    "exempt, direct, proxied",
+    [
+        (" Node.TEST/ ,,", "http://node.test https://a.node.test:81", "http://anode.test"),
+        (".node.test", "http://a.node.test", "http://node.test"),
+        ("HTTP://Node.Test/log", "http://node.test:81", "http://a.node.test"),
+        ("https://node.test:443", "https://node.test", "https://node.test:81"),
+        ("all://*.node.test", "http://a.node.test https://a.node.test", "http://node.test"),
+        ("http://", "http://node.test", "https://node.test"),
+        ("http://[fd00::1], [fd00::2]:81", "http://[fd00::1]:81 http://[fd00::2]:81", "http://[fd00::2]:82"),
+        ("192.0.2.1/24", "http://192.0.2.1:81", "http://192.0.2.2:81"),
+    ],
+)
+def test_no_proxy_is_read_as_httpx_reads_it(environment, exempt, direct, proxied):
+    environment(ALL_PROXY="proxy.test", NO_PROXY=exempt)
+    routes = Access([*direct.split(), *proxied.split()], None, None, None, None).routes
+    assert [node for node, route in routes.items() if route.proxy is None] == direct.split()
+
+
+def test_the_standby_process_takes_the_clients_route(environment):
+    seen = []
+
+    def respond(method, path, headers, body):
+        seen.append((path, headers["proxy-authorization"]))
+        return 200, {}, b"{}"
+
+    with serving(respond) as url:
+        environment(all_proxy=url.replace("//", "//ada:pass@"))
+        target = json.loads(json.dumps(Standby(Client("http://node.test")._transport, "/renew").target()))
+        Renewer(None, **target)._post(target["urls"][0], {}, TIMEOUT)
+    assert seen == [("http://node.test/renew", f"Basic {b64encode(b'ada:pass').decode()}")]
+
+
 def test_a_proxy_of_another_kind_is_refused_at_once(environment):
     environment(ALL_PROXY="socks5://user:secret@127.0.0.1:1")
     with pytest.raises(ValueError, match="set https_proxy, or add the node to no_proxy") as raised:
@@ -133,7 +169,9 @@ def test_tls_goes_through_a_tunnel_and_trusts_the_authorities_of_the_environment
         assert calls("https://node.test", *steps, tls=ssl.create_default_context(cafile=certificate), **login).offset == 1
         monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
         assert calls("https://node.test", *steps, **login).offset == 3
-    assert len(heads) == 2, "each client keeps its connection"
+        assert len(heads) == 2, "each client keeps its connection"
+        target = Standby(Client("https://node.test", **login)._transport, "/v1/queues/topic/acquire").target()
+        assert "messages" in Renewer(None, **target)._post(target["urls"][0], {}, TIMEOUT)
     for head in heads:
         assert head.startswith("connect node.test:443 ") and head.count("authorization:") == head.count("proxy-authorization:") == 1
 

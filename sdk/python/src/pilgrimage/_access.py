@@ -52,15 +52,30 @@ class Route(NamedTuple):
     proxy: Proxy | None
 
 
+def _exempts(entry: str, url: SplitResult) -> bool:
+    """Whether an entry of `no_proxy` covers a node. urllib knows no URLs and no star among other entries, and ignores a leading dot."""
+    scheme, _, rest = entry.strip().lower().rpartition("://")
+    name, host = rest.partition("/")[0], url.hostname or ""
+    if scheme not in ("", "all", url.scheme):
+        return False
+    if name == "*" or (scheme and not name):
+        return True
+    # A URL names one host, unless that begins with a star.
+    covers_subdomains = not scheme or name.startswith("*")
+    name = name.removeprefix("*") if scheme else name
+    address = f"[{host}]" if ":" in host else host
+    port = url.port or (443 if url.scheme == "https" else 80)
+    spellings = [host, address, f"{address}:{port}" if scheme else url.netloc]
+    return any(own == name or (covers_subdomains and bool(name) and own.endswith(f".{name.removeprefix('.')}")) for own in spellings)
+
+
 def _route(node: str) -> Route:
     url = urlsplit(node)
     # A proxy from the environment cannot reach a local node.
     proxies = {} if is_local(node) else getproxies()
     setting = proxies.get(url.scheme) or proxies.get("all")
-    # urllib knows neither a star among other entries, nor an entry that is a URL or a network of one address.
-    own = {"*", f"{url.scheme}://{url.netloc}", f"{url.scheme}://{url.hostname}", f"{url.hostname}/32"}
-    is_exempt = own & {entry.strip().rstrip("/") for entry in proxies.get("no", "").split(",")}
-    if not setting or is_exempt or proxy_bypass(url.netloc) or proxy_bypass(url.hostname or ""):
+    # Without `no_proxy`, the settings of macOS and Windows may have exceptions.
+    if not setting or (any(_exempts(entry, url) for entry in proxies["no"].split(",")) if "no" in proxies else proxy_bypass(url.netloc)):
         return Route(url, None)
     proxy = urlsplit(setting if "://" in setting else f"http://{setting}")
     if proxy.scheme != "http":

@@ -68,7 +68,8 @@ class Standby:
         """Where and how renewals are sent."""
         access, urls = self._transport.access, [url + self._route for url in self._transport.urls]
         is_secure = any(url.startswith("https:") for url in urls)
-        return {"urls": urls, "headers": {**access.headers, "content-type": "application/json"}, "trust": _trust(access.tls.get()) if is_secure else None}
+        proxies = {node + self._route: route.proxy for node, route in access.routes.items()}
+        return {"urls": urls, "proxies": proxies, "headers": {**access.headers, "content-type": "application/json"}, "trust": _trust(access.tls.get()) if is_secure else None}
 
 
 class NoStandby(Standby):

@@ -13,7 +13,6 @@ from collections import deque
 from http.client import HTTPException
 from typing import Any, NamedTuple
 from urllib import request
-from urllib.parse import urlsplit
 
 _POLL_INTERVAL = 0.1
 _MAX_RENEWALS = 1000
@@ -62,8 +61,8 @@ def _tls_context(trust: dict[str, Any]) -> ssl.SSLContext:
 class Renewer:
     """The locks of one worker."""
 
-    def __init__(self, owner: Owner, urls: list[str], headers: dict[str, str], trust: dict[str, Any] | None) -> None:
-        self._owner, self._urls, self._headers, self._trust = owner, deque(urls), headers, trust
+    def __init__(self, owner: Owner, urls: list[str], proxies: dict[str, tuple[str, dict[str, str]] | None], headers: dict[str, str], trust: dict[str, Any] | None) -> None:
+        self._owner, self._urls, self._proxies, self._headers, self._trust = owner, deque(urls), proxies, headers, trust
         self._context: ssl.SSLContext | None = None
         self._mutex = threading.Lock()
         # By token: the duration, and when it began.
@@ -113,9 +112,11 @@ class Renewer:
         if self._trust is not None:
             self._context = self._context or _tls_context(self._trust)
             opener.add_handler(request.HTTPSHandler(context=self._context))
-        if urlsplit(url).hostname not in ("localhost", "127.0.0.1", "::1"):
-            opener.add_handler(request.ProxyHandler())
-        with opener.open(request.Request(url, json.dumps(body).encode(), self._headers), timeout=timeout) as response:
+        address, credentials = self._proxies[url] or (None, {})
+        post = request.Request(url, json.dumps(body).encode(), self._headers | credentials)
+        if address is not None:
+            post.set_proxy(address, "http")
+        with opener.open(post, timeout=timeout) as response:
             return json.load(response)
 
 
