@@ -5,6 +5,7 @@ import json
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from urllib.parse import parse_qs, urlsplit
@@ -20,8 +21,10 @@ from pilgrimage import (
     JobStopped,
     NotFoundError,
     Reject,
+    Retry,
     Snooze,
 )
+from pilgrimage._worker import Worker
 from pilgrimage.testing import Node
 from support import TIMEOUT, first_of_each, proxy, running, serving, values, wait_until
 
@@ -244,6 +247,41 @@ def test_a_shutdown_uses_up_no_delivery(client, name, work, kind):
     with running(work, lambda _: "finished"):
         assert (endless.stopped.is_set(), ended(jobs, id)[::2]) == (True, ("done", "finished"))
     assert endless.jobs[0].stop_reason == "shutdown"
+
+
+@pytest.mark.parametrize("kind", ["coroutine", "thread"])
+def test_a_worker_that_shuts_down_does_not_take_its_job_back(client, name, work, kind, monkeypatch):
+    monkeypatch.setattr("pilgrimage._worker._OVERDUE_ACQUIRE", TIMEOUT)
+    jobs, endless, acquires, fill = client.jobs(name), Endless(), [], Worker._fill
+    monkeypatch.setattr(Worker, "_fill", lambda *arguments: acquires.append(1) or fill(*arguments))
+    id = jobs.submit("job")
+    with running(work, getattr(endless, kind), concurrency=2, grace=0, lock="1h"):
+        wait_until(lambda: endless.began.is_set() and len(acquires) > 1)
+    assert (jobs.get(id).state, jobs.get(id).attempt) == ("retrying", 1)
+
+
+@pytest.mark.parametrize("outcome", [Snooze(), Retry(0)], ids=repr)
+def test_an_acquire_that_hangs_delays_what_a_shutdown_gives_back_only_briefly(client, relay, name, outcome, monkeypatch):
+    monkeypatch.setattr("pilgrimage._worker._OVERDUE_ACQUIRE", 0.5)
+    jobs, began, may_end = client.jobs(name), threading.Event(), threading.Event()
+
+    def handle(_):
+        began.set()
+        may_end.wait(TIMEOUT)
+        raise outcome
+
+    id = jobs.submit("job")
+    with Client(relay.url, timeout=2 * TIMEOUT) as worker, running(worker.queue(name).work, handle, concurrency=2, lock="1h") as stop:
+        assert began.wait(TIMEOUT)
+        has_come, may_go = relay.hold_first("acquire")
+        assert has_come.wait(TIMEOUT)
+        stop.set()
+        stopped_at = time.monotonic()
+        may_end.set()
+        wait_until(lambda: jobs.get(id).state == "retrying")
+        waited = time.monotonic() - stopped_at
+        may_go.set()
+    assert 0.5 <= waited < TIMEOUT / 2
 
 
 def test_a_thread_that_hangs_loses_its_place_to_the_next_job(client, name, work):

@@ -116,8 +116,8 @@ class Locks:
         self._held.pop(token, None)
 
     def handled(self, token: str, verdict: Outcome | Result | None) -> None:
-        """A result may need many attempts, so its lock is renewed until it is stored."""
-        if not isinstance(verdict, Result):
+        """A result may need many attempts, so its lock is renewed until it is stored. That of a retry or a snooze is renewed until it is taken."""
+        if not isinstance(verdict, Result | Retry | Snooze):
             self._held.pop(token, None)
         self.verdicts[token] = verdict
 
@@ -138,13 +138,16 @@ class Locks:
             lock.renew_at = now + lock.interval
         return renewals
 
-    def take(self) -> Verdicts:
-        """The verdicts for one request."""
+    def take(self, only_final: bool = False) -> Verdicts:
+        """The verdicts for one request. `only_final` leaves the retries and the snoozes."""
         tokens, size = [], 0
-        for token, verdict in islice(self.verdicts.items(), MAX_ACKNOWLEDGEMENTS):
+        ready = (item for item in self.verdicts.items() if not (only_final and isinstance(item[1], Retry | Snooze)))
+        for token, verdict in islice(ready, MAX_ACKNOWLEDGEMENTS):
             if (size := size + _size(verdict)) > _MAX_BYTES:
                 break
             tokens.append(token)
+            if not isinstance(verdict, Result):
+                self.forget(token)
         return {token: self.verdicts.pop(token) for token in tokens}
 
     def restore(self, verdicts: Verdicts) -> None:

@@ -42,6 +42,8 @@ _MIN_CARRIED_LOCK = 10.0
 _CARRY_BACKOFF = 2.0
 # For the last acquire of an abandoned worker, and for giving its messages back.
 _ABANDON_TIMEOUT = POLL_WAIT + LAST_TIMEOUT
+# An acquire that is open so long after the stop may hang for longer than the process has left.
+_OVERDUE_ACQUIRE = 2 * POLL_WAIT
 _NOTHING: _wire.Acquired = {"messages": []}
 
 Declare = Callable[[Transport, Callable[[], bool]], float]
@@ -79,6 +81,8 @@ class Worker:
         self._pauses = 0
         self._carries_from = self._shortest_lock = 0.0
         self._is_acquiring, self._was_full, self._drained = True, False, False
+        # Whether an open acquire may take what the worker gives back. At a shutdown, that would only add an attempt.
+        self._may_retake = True
         self._failure: BaseException | None = None
         self._is_hurried = False
 
@@ -96,6 +100,10 @@ class Worker:
         acknowledger = in_thread(partial(self._stop_on_error, self._acknowledge_all), "pilgrimage-acknowledge")
         self._stop_on_error(self._acquire_all)
         self._is_acquiring = False
+        self._to_acknowledge.set()
+        overdue = time.monotonic() + _OVERDUE_ACQUIRE
+        self._until(lambda: not self._places.acquires or overdue <= time.monotonic())
+        self._may_retake = False
         self._to_acknowledge.set()
         self._until(lambda: not self._places.acquires)
         self._stop_on_error(self._wait_for_handlers)
@@ -302,7 +310,7 @@ class Worker:
         while not self._drained or self._locks.verdicts:
             with self._mutex:
                 now = time.monotonic()
-                verdicts = self._locks.take() if self._is_separate or not self._is_acquiring else {}
+                verdicts = self._locks.take(only_final=self._may_retake and self._runner.stopping()) if self._is_separate or not self._is_acquiring else {}
                 wait = 0 if verdicts else self._locks.next_renewal(now)
                 if wait == 0:
                     renewals, timeout = self._locks.renewals(now, verdicts), self._locks.timeout(self._transport.timeout)
