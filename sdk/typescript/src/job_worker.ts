@@ -77,7 +77,6 @@ const isField = (result: string | Verdict): result is string => typeof result ==
 export class JobWorker<T> extends Worker {
   /** A shutdown snoozes what it has acquired, so every acquire can wait. */
   protected readonly drainsFirst = false;
-  protected override readonly snoozesLast = true;
   readonly #attempts = new Map<Held, Attempt>();
   readonly #site: JobSite;
   readonly #largeResults = new Gate(RESULTS_LENGTH);

@@ -1,11 +1,11 @@
 import { acknowledgements, type Completion, type Held, lossOf, Result, takeBatch, timeoutFor, type Verdict } from "./acknowledgements.js";
 import { hasCode, PilgrimageError, withNeededVersion } from "./errors.js";
 import { integer } from "./options.js";
-import { Snooze } from "./outcomes.js";
+import { Retry, Snooze } from "./outcomes.js";
 import { FEW_CONNECTIONS, longPoll } from "./polls.js";
 import { deserialise, type StoredRecord } from "./records.js";
 import { Renewals } from "./renewals.js";
-import { type Duration, durationText, soon } from "./time.js";
+import { after, type Duration, durationText, soon } from "./time.js";
 import type { Call, Transport } from "./transport.js";
 import type * as wire from "./wire.js";
 
@@ -34,6 +34,8 @@ export interface Message<T = unknown> extends AcquiredMessage<T> {
 
 /** Short, because a shutdown waits for the acquires: cancelling one could lose messages, which uses up an attempt. */
 export const ACQUIRE_WAIT = 2000;
+/** An acquire that is open for so long may hang for longer than the process has left. */
+const ACQUIRE_OVERDUE = 2 * ACQUIRE_WAIT;
 /** The most acquires that wait at once. One more may carry verdicts without waiting. */
 const WAITING_MAX = 4;
 /** An acquire that follows a full one, and is answered within this time, has found a backlog. */
@@ -54,6 +56,7 @@ export interface JobTerms {
 }
 
 const isResult = (held: Held): boolean => held.verdict instanceof Result;
+const comesBack = ({ verdict }: Held): boolean => verdict instanceof Snooze || verdict instanceof Retry;
 
 /**
  * Verdicts travel with an acquire for the places that no other acquire covers, so several acquires can wait at once.
@@ -72,6 +75,7 @@ export abstract class Worker {
   #waiting = 0;
   #covered = 0;
   #lastAcquireAt = 0;
+  #cancelOverdue: (() => void) | undefined;
   #isAcknowledging = false;
   #isScheduled = false;
   /** Whether the last acquire was full, and whether all have been. */
@@ -97,9 +101,6 @@ export abstract class Worker {
 
   /** Whether acquires do not wait until the backlog that the worker finds at its start has ended. A shutdown then handles a backlog's messages. */
   protected abstract readonly drainsFirst: boolean;
-
-  /** Whether the snoozes of a shutdown wait for the acquires in flight, which would take those messages back. */
-  protected readonly snoozesLast: boolean = false;
 
   protected abstract renewalInterval(lock: number): number;
 
@@ -139,6 +140,7 @@ export abstract class Worker {
       this.#onEnd = resolve;
       this.schedule();
     });
+    this.#cancelOverdue?.();
     await this.renewals.stop();
     if (this.#failure) throw this.#failure.error;
   }
@@ -178,10 +180,12 @@ export abstract class Worker {
         return;
       }
     }
-    // An acquire that is overdue may hang for longer than the process has left.
-    const keepsSnoozes = isStopping && this.snoozesLast && this.#acquires > 0 && now - this.#lastAcquireAt < 2 * ACQUIRE_WAIT;
+    // At a shutdown, the acquires in flight would take what the worker gives back, which only adds an attempt.
+    const holdsBackFor = isStopping && this.#acquires > 0 ? this.#lastAcquireAt + ACQUIRE_OVERDUE - now : 0;
+    this.#cancelOverdue?.();
+    if (holdsBackFor > 0) this.#cancelOverdue = after(holdsBackFor, () => this.schedule());
     // Those that can be carried gather behind the acquire that does not wait.
-    const batch = this.#isAcknowledging ? [] : takeBatch(this.#ready, (held) => !canCarry(held) && !(keepsSnoozes && held.verdict instanceof Snooze));
+    const batch = this.#isAcknowledging ? [] : takeBatch(this.#ready, (held) => !canCarry(held) && !(holdsBackFor > 0 && comesBack(held)));
     if (batch.length > 0) void this.#acknowledge(batch);
   }
 

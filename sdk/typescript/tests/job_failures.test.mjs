@@ -271,6 +271,30 @@ describe("deadlines and shutdowns", () => {
     assert.equal((await jobs.get(ids[0])).attempt, 1);
   });
 
+  for (const outcome of [new Snooze(), new Retry(0)]) {
+    test(`a worker of messages that shuts down does not take a message back after a ${outcome.name}`, async (t) => {
+      const { jobs, ids } = await filled(`returning-${outcome.name}`, [1], { maxDeliveries: 2 });
+      stopClock(t);
+      const stop = new AbortController();
+      const fetch = intercepting(({ path, body }, forward) => (path.endsWith("acquire") && parseInt(body.wait) > 0 && stop.abort(), forward()));
+      const handler = async () => {
+        await until("the shutdown", () => stop.signal.aborted);
+        throw outcome;
+      };
+      await new Client(node.url, { fetch }).queue(`returning-${outcome.name}`).work(handler, { concurrency: 2, lock: "1h", signal: stop.signal });
+      const { state, attempt } = await jobs.get(ids[0]);
+      assert.deepEqual([state, attempt], ["retrying", 1]);
+    });
+  }
+
+  test("an acquire that hangs delays the snoozes of a shutdown only briefly", async (t) => {
+    const [{ jobs, ids }, mayGo] = [await filled("overdue", [1]), Promise.withResolvers()];
+    let hasBegun = false;
+    const fetch = intercepting(({ path }, forward) => (hasBegun && path.endsWith("acquire") ? (void worker.close(), mayGo.promise.then(forward)) : forward()));
+    const worker = work(t, "overdue", (job) => ((hasBegun = true), untilStopped(job)), { concurrency: 2, grace: 0 }, { fetch, timeout: "1h" });
+    await until("the snooze", async () => (await jobs.get(ids[0])).state === "retrying").finally(mayGo.resolve);
+  });
+
   test("each job behind a handler that blocks gets its whole timeout, and one that was lost meanwhile is not begun", async (t) => {
     const { jobs, ids, endings } = await filled("behind", range(4));
     const advance = stopClock(t);
