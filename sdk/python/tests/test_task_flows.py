@@ -256,6 +256,7 @@ def test_a_spawn_that_cannot_work_rejects_its_job_at_once(press, monkeypatch):
         "at most 10 MiB": lambda job: job.spawn(itertools.repeat(press.note.call("x" * 2**20)), then=then),
         "the spawn was refused: .*max_record_bytes": lambda job: job.spawn([press.note.call("x" * 2**22)], then=then),
         "'elsewhere' belongs to queue": lambda job: job.spawn([press.elsewhere.call()], then=then),
+        "spawn a task of .* that submits it": lambda job: job.spawn([], then=press.elsewhere.call()),
         "calls of tasks, .* not a value of type int": lambda job: job.spawn([1], then=then),
         "not one Call": lambda job: job.spawn(page, then=then),
         "then cannot expire": lambda job: job.spawn([], then=press.count.options(expires="1h").call()),
@@ -268,6 +269,20 @@ def test_a_spawn_that_cannot_work_rejects_its_job_at_once(press, monkeypatch):
     parent = press.run(lambda job: job.spawn([nested], then=press.urgent.call("its defaults do not apply")))
     result(parent)
     assert "a child cannot spawn" in children(parent)[0].error
+
+
+def test_a_then_that_runs_twice_hands_over_to_another_queue_once(press):
+    ids = []
+
+    async def hand_over(job):
+        handle = press.elsewhere.options(idempotency_key=job.id).submit()
+        ids.append((await handle if asyncio.iscoroutine(handle) else handle).id)
+        if job.attempt == 1:
+            raise Retry(0)
+
+    then = press.step.call(press.numbered(hand_over))
+    result(press.run(lambda job: job.spawn([press.page.call(1)], then=then)))
+    assert ids == [ids[0]] * 2 and done(press.elsewhere.handle(ids[0]).get()).task == "elsewhere"
 
 
 def test_bad_options_fail_before_anything_is_stored():

@@ -90,7 +90,9 @@ function entryOf(job: unknown, role: "child" | "then", { queue, runsTasks }: Spa
     return `{"value":${stringify(job)}}`;
   }
   const { terms, value } = job;
-  if (terms.queue !== queue) throw new TypeError(`${what} must be in its parent's queue ${queue}, not in ${terms.queue}`);
+  if (terms.queue !== queue) {
+    throw new TypeError(`${what} must be in its parent's queue ${queue}, not in ${terms.queue}; spawn a job of ${queue} that submits it with the option idempotencyKey: job.id`);
+  }
   const headers = role === "child" ? terms.asChild : terms.asThen;
   if (headers === undefined) throw new TypeError("then cannot have expires, because it must run once the children have ended");
   const entry = (text: string) => `{"value":${text},"headers":${headers}}`;

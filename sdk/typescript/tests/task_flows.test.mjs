@@ -214,6 +214,7 @@ function children(behaviour) {
     const then = leaf.call();
     const mistakes = [
       [(job) => job.spawn([foreign.call()], { then }), /a child must be in its parent's queue \S+, not in \S+-other/],
+      [(job) => job.spawn([], { then: foreign.call() }), /then must be in .*; spawn a job of \S+ that submits it/],
       [(job) => job.spawn([{ n: 1 }], { then }), /a child must name its task/],
       [(job) => job.spawn([], { then: leaf }), /then must name its task/],
       [(job) => job.spawn([]), /spawn needs the job that follows/],

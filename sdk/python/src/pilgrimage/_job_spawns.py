@@ -63,7 +63,10 @@ def _call_of(item: object, queue: str, needs_task: bool) -> Call[object]:
     if needs_task and call._options.task is None:
         raise Reject(f"a task spawns calls of tasks, such as page.call(1), not a value of type {type(item).__name__}")
     if call._options.queue not in (None, queue):
-        raise Reject(f"task {call._options.task!r} belongs to queue {call._options.queue!r}, but children and then run in their parent's queue {queue!r}")
+        raise Reject(
+            f"task {call._options.task!r} belongs to queue {call._options.queue!r}, but children and then run in their parent's queue {queue!r}; "
+            f"spawn a task of {queue!r} that submits it with options(idempotency_key=app.current_job().id)"
+        )
     return call
 
 
