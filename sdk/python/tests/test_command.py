@@ -21,6 +21,10 @@ def version():
 @app.task(queue={name!r} + ".other")
 def other(): ...
 
+@app.task(throws=ZeroDivisionError)
+def divide():
+    return 1 / 0
+
 @app.task(retries=0)
 def slow():
     pathlib.Path("begun").touch()
@@ -61,6 +65,7 @@ def test_a_signal_stops_the_command_once_its_jobs_are_done(name, tmp_path, write
     other, slow = submit("other", f"{name}.other"), submit("slow")
     with command(tmp_path, "shop:app", flag, "2", "--queue", name, "--grace", "none") as process:
         assert (submit("version").result(wait=TIMEOUT)[1] == process.pid) == (flag == "--concurrency")
+        assert submit("divide").get(TIMEOUT).result_error == "ZeroDivisionError: division by zero"
         wait_until((tmp_path / "begun").exists)
         os.killpg(process.pid, number)
         wait_until(lambda: "stopping" in output(tmp_path))

@@ -113,6 +113,40 @@ def test_an_old_worker_leaves_a_dead_letter_to_the_release_that_added_its_hook(c
         assert wait_until(lambda: dead)[0].id == handle.id
 
 
+def test_the_job_of_a_removed_task_dies_with_its_reason(app, client, name, monkeypatch):
+    monkeypatch.setattr("pilgrimage._task_rules._MAX_SNOOZES", 1)
+    client.queue(name).configure(max_deliveries=2, backoff=0.01)
+    id = client.jobs(name).submit({}, headers={"task": "removed"})
+    with working(app):
+        job = client.jobs(name).get(id, wait=TIMEOUT)
+    [letter] = wait_until(client.queue(name).dead_letters)
+    assert (job.state, job.last_error) == ("dead", "no worker knows the task 'removed'") and job.last_error in letter.headers["dead-letter-reason"]
+
+
+def test_an_expected_error_passes_the_hook_but_a_timeout_is_never_expected(app, client, name, slow_stops, caplog):
+    seen = []
+
+    @contextmanager
+    def transaction(_):
+        try:
+            yield
+        except Exception as error:
+            seen.append(type(error))
+            raise
+
+    @app.task(throws=Exception, retries=0, timeout="1s")
+    async def reserve(hangs: bool):
+        if hangs:
+            await asyncio.Event().wait()
+        raise KeyError("sold out")
+
+    with working(app, around=transaction):
+        assert reserve.submit(False).get(TIMEOUT).result_error == "KeyError: 'sold out'"
+        assert (client.queue(name).dead_letters(), [record for record in caplog.records if record.levelno >= logging.ERROR]) == ([], [])
+        assert reserve.submit(True).get(TIMEOUT).state == "dead"
+    assert seen == [KeyError, TimeoutError]
+
+
 def test_the_tick_of_a_removed_task_is_dropped(app, client, name):
     jobs = client.jobs(name)
     id = jobs.submit({}, headers={"task": "removed", "schedule-name": f"{name}.cron.removed"})

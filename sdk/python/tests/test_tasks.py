@@ -71,7 +71,13 @@ class Shop:
         def order():
             raise [ConnectionError(), Retry(), ExceptionGroup("both", [KeyError(), OSError()]), KeyError("sold out")][app.current_job().failures]
 
-        self.order = order
+        @app.task(retries=2, backoff=0, throws=(LookupError, Retry), on_dead=self.bury)
+        def reserve(run: UUID):
+            self.runs[run].append(job := app.current_job())
+            job.progress("looking")
+            raise [Retry(0), ExceptionGroup("both", [KeyError(), OSError()]), ExceptionGroup("one", [KeyError("sold out")])][job.failures]
+
+        self.order, self.reserve = order, reserve
 
         @app.task
         def describe():
@@ -156,6 +162,16 @@ def test_an_error_outside_retry_on_makes_its_job_dead_at_once(shop):
     assert (caught.value.job.attempt, "in order" in caught.value.stack) == (4, True)
 
 
+def test_an_error_that_a_task_throws_fails_only_its_caller(shop, client, caplog):
+    run = uuid.uuid4()
+    with pytest.raises(TaskFailedError, match="has no result: KeyError: 'sold out'") as caught:
+        result(shop.reserve.submit(run))
+    job = caught.value.job
+    assert (job.status, caught.value.error, job.progress, len(shop.runs[run])) == ("done", "KeyError: 'sold out'", "looking", 3)
+    assert [record.getMessage() for record in caplog.records if job.id in record.getMessage()] == [f"attempt 2 of job {job.id} (task reserve) failed"]
+    assert job.id not in shop.dead
+
+
 def test_snoozes_use_up_no_retries(shop):
     run = uuid.uuid4()
     handle = done(shop.follow.submit(run, ["fail", "snooze", "retry", "snooze", "ok"]))
@@ -189,7 +205,7 @@ def test_sys_exit_fails_only_its_job(shop):
 
 @pytest.mark.parametrize("step", ["object", "nan"])
 def test_a_result_never_undoes_a_success(shop, step):
-    with pytest.raises(TaskFailedError, match="is done, but the result cannot be encoded") as failure:
+    with pytest.raises(TaskFailedError, match="is done, but has no result: the result cannot be encoded") as failure:
         result(shop.follow.submit(uuid.uuid4(), [step]))
     assert (failure.value.state, failure.value.job.attempt) == ("done", 1)
 

@@ -3,9 +3,10 @@
 import type { Verdict } from "./acknowledgements.js";
 import { PilgrimageError } from "./errors.js";
 import type { Ending, Execution, RunningJob } from "./job_attempt.js";
+import type { JobPolicy } from "./job_policy.js";
 import { Spawn } from "./job_spawn.js";
 import { stringifyOutput } from "./json.js";
-import { described, isFailure, outcomeOf, type Reject, type Retry, shortened, type Snooze, withReason } from "./outcomes.js";
+import { described, firstReason, isFailure, outcomeOf, type Reject, type Retry, shortened, type Snooze, withReason } from "./outcomes.js";
 import { stackTrace } from "./stack_trace.js";
 import { inTraceOf } from "./trace.js";
 
@@ -23,6 +24,7 @@ type Outcome = Conclusion & ({ value: unknown } | { error: unknown });
 /** What differs between a worker and its child process. */
 export interface HandlingHost<E> {
   report(error: unknown): void;
+  isExpected: JobPolicy["isExpected"];
   /** The verdict on an execution that was told to stop. */
   afterInterruption(execution: E): Verdict;
   /** What is stored in place of a value that is not JSON. */
@@ -32,11 +34,13 @@ export interface HandlingHost<E> {
 /** Callers see it, and the message of a request's error has the node's address. */
 export const detailOf = (error: unknown): string => (error instanceof PilgrimageError ? (error.problem?.detail ?? error.code) : described(error));
 
+const errorField = (reason: string): string => `"error":${JSON.stringify(shortened(reason))}`;
+
 /** Reports why a job gets no result, and returns the field that says so. */
 export function resultError(report: (error: unknown) => void, execution: Execution, cause: unknown): string {
   const reason = `the result cannot be stored: ${detailOf(cause)}`;
   report(execution.labelled(new Error(`the job ${execution.id} has succeeded, but ${reason}`, { cause })));
-  return `"error":${JSON.stringify(shortened(reason))}`;
+  return errorField(reason);
 }
 
 /** A node stores a stack only with a reason. */
@@ -94,6 +98,8 @@ export class Handling<T, E extends Execution<T>> {
     if (!ending) this.host.report(execution.labelled(new Error(`the handler of the job ${execution.id} ignores its signal, and may still be running`)));
     if (!ending || execution.isInterrupted) return { error: execution.controller.signal.reason, result: this.host.afterInterruption(execution) };
     if ("error" in ending) {
+      // Only a job that is done leaves no dead letter.
+      if (this.host.isExpected(execution.facts, ending.error)) return { error: ending.error, result: errorField(firstReason(ending.error)) };
       if (isFailure(ending.error)) this.host.report(execution.labelled(ending.error));
       return { error: ending.error, result: verdictOn(ending.error), stack: stackTrace(ending.error) };
     }

@@ -17,6 +17,8 @@ export interface JobPolicy {
   timeout(job: JobFacts): number;
   /** Whether a failure is final, even if the queue would deliver the job again. */
   isLastAttempt(job: JobFacts): boolean;
+  /** Whether an error ends the job as done, in place of a result. */
+  isExpected(job: JobFacts, error: unknown): boolean;
   /** The verdict after an error, a `Retry`, a timeout or a crashed process. `retry` has the reason, and the worker keeps the stack. */
   onFailure(job: JobFacts, retry: Retry): Retry | Reject;
 }
@@ -26,5 +28,6 @@ export const plainPolicy = (timeout: number): JobPolicy => ({
   longestTimeout: timeout,
   timeout: () => timeout,
   isLastAttempt: () => false,
+  isExpected: () => false,
   onFailure: (_, retry) => retry,
 });

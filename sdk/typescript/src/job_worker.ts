@@ -106,6 +106,7 @@ export class JobWorker<T> extends Worker {
     if (around !== undefined && typeof around !== "function") throw new TypeError("around must be a function");
     this.#handling = new Handling((attempt) => this.#runHere(attempt), around, {
       report: (error) => this.transport.report(error),
+      isExpected: (job, error) => this.#policy.isExpected(job, error),
       afterInterruption: (attempt) => this.#verdictAfter(attempt.controller.signal.reason, attempt),
       withoutValue: (attempt, cause) => this.#withoutValue(attempt, cause),
     });

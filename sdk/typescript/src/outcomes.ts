@@ -85,6 +85,14 @@ const isPostponement = (error: unknown): error is Retry | Snooze => error instan
 /** Whether the handler threw anything besides `Retry`, `Snooze` and `Reject`. */
 export const isFailure = (error: unknown): boolean => !leaves(error).every((leaf) => isPostponement(leaf) || leaf instanceof Reject);
 
+export type ErrorClass = abstract new (...parameters: never[]) => Error;
+
+/** Whether the handler threw nothing but errors of these classes. `Retry`, `Snooze` and `Reject` keep their meaning. */
+export const isExpected = (error: unknown, throws: readonly ErrorClass[]): boolean => leaves(error).every((leaf) => isFailure(leaf) && throws.some((kind) => leaf instanceof kind));
+
+/** The text of an error, or of the first in an `AggregateError`. */
+export const firstReason = (error: unknown): string => described(leaves(error)[0]);
+
 /** Gives a `Retry` or `Reject` without a reason that of its cause, or else its name. The thrown error is left as it is. */
 export function withReason(verdict: Retry | Snooze | Reject): Retry | Snooze | Reject {
   try {
@@ -101,5 +109,5 @@ export function withReason(verdict: Retry | Snooze | Reject): Retry | Snooze | R
 export function outcomeOf(error: unknown): Retry | Snooze | Reject {
   const all = leaves(error);
   const retries = all.filter(isPostponement).sort((a, b) => (b.delay ?? 0) - (a.delay ?? 0));
-  return all.find((leaf) => leaf instanceof Reject) ?? retries[0] ?? new Retry(undefined, { reason: described(all[0]) });
+  return all.find((leaf) => leaf instanceof Reject) ?? retries[0] ?? new Retry(undefined, { reason: firstReason(error) });
 }

@@ -30,7 +30,7 @@ export class TaskError extends Error {
   }
 }
 
-/** The job is dead, cancelled or expired, or it is done and its result was not stored or has expired. */
+/** The job is dead, cancelled or expired, its task has thrown an error that it `throws`, or its result was not stored or has expired. */
 export class TaskFailedError extends TaskError {
   override name = "TaskFailedError";
 }

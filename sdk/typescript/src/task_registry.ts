@@ -1,7 +1,7 @@
 // The tasks of an app by their names. A job can run nothing else.
 
 import type { PlainJob } from "./job_attempt.js";
-import { isFailure } from "./outcomes.js";
+import { isExpected, isFailure } from "./outcomes.js";
 import { type TaskRules, taskPolicy } from "./task_rules.js";
 import { isPending } from "./task_values.js";
 import { inSpan } from "./trace.js";
@@ -35,10 +35,10 @@ export class Registry {
   }
 }
 
-export function runTask({ name, argument, handler }: DeclaredTask, job: PlainJob): unknown {
+export function runTask({ name, argument, throws, handler }: DeclaredTask, job: PlainJob): unknown {
   const run = () => {
     const decoded = argument.decode(job.value);
     return isPending(decoded) ? decoded.then(({ value }) => handler(value, job)) : handler(decoded.value, job);
   };
-  return inSpan(name, { "messaging.system": "pilgrimage", "messaging.message.id": job.id }, run, isFailure);
+  return inSpan(name, { "messaging.system": "pilgrimage", "messaging.message.id": job.id }, run, (error) => isFailure(error) && !isExpected(error, throws));
 }

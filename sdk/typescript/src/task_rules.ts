@@ -3,7 +3,7 @@
 import { checkJobOptions, type Priority } from "./job_options.js";
 import type { JobPolicy } from "./job_policy.js";
 import { integer, onlyOptions, timeLimit } from "./options.js";
-import { Reject, Retry, Snooze } from "./outcomes.js";
+import { type ErrorClass, isExpected, Reject, Retry, Snooze } from "./outcomes.js";
 import { Argument, type StandardSchema } from "./task_values.js";
 import { type Duration, milliseconds } from "./time.js";
 
@@ -23,6 +23,8 @@ export interface DeadJob<Arguments = unknown> {
 export interface TaskOptions<Arguments = unknown> {
   /** How often a failed job runs again, up to 998. Default: 3. */
   retries?: number | undefined;
+  /** The classes of expected errors. The job is done, with the error in place of a result, and is neither retried nor reported. */
+  throws?: readonly ErrorClass[] | undefined;
   /** The delay before the first retry, which doubles for each further one. Default: 1 s. */
   backoff?: Duration | undefined;
   /** The longest such delay, up to 7 days. Default: 10 minutes. */
@@ -50,6 +52,7 @@ export interface TaskRules {
   name: string;
   queue: string;
   retries: number;
+  throws: readonly ErrorClass[];
   backoff: number;
   maxBackoff: number;
   jitter: boolean;
@@ -62,7 +65,7 @@ export interface TaskRules {
   argument: Argument;
 }
 
-const OPTIONS = ["retries", "backoff", "maxBackoff", "jitter", "timeout", "queue", "priority", "expires", "cron", "timezone", "onDead", "input"] as const;
+const OPTIONS = ["retries", "throws", "backoff", "maxBackoff", "jitter", "timeout", "queue", "priority", "expires", "cron", "timezone", "onDead", "input"] as const;
 /** A queue allows 1,000 deliveries, of which the first attempt takes one, and one is kept for a crash. */
 const RETRIES_MAX = 998;
 const BACKOFF_MAX = 7 * 864e5;
@@ -87,8 +90,9 @@ function checkedBackoff(name: string, duration: Duration): number {
 
 function checkedOptions(name: string, options: TaskOptions & { input?: StandardSchema }, appQueue: string): TaskRules {
   onlyOptions(options, OPTIONS);
-  const { retries = 3, backoff = "1s", maxBackoff = "10m", jitter = true, timeout = Infinity, queue = appQueue, priority, expires, cron, timezone, onDead, input } = options;
+  const { retries = 3, throws = [], backoff = "1s", maxBackoff = "10m", jitter = true, timeout = Infinity, queue = appQueue, priority, expires, cron, timezone, onDead, input } = options;
   checkJobOptions({ priority, expires });
+  if (!Array.isArray(throws) || !throws.every((kind) => typeof kind === "function" && kind.prototype)) throw new TypeError("throws must be an array of error classes");
   if (typeof jitter !== "boolean") throw new TypeError("jitter must be true or false");
   if (cron !== undefined && (typeof cron !== "string" || !cron.trim())) throw new TypeError('cron must be a text such as "0 3 * * *"');
   if (timezone !== undefined && (typeof timezone !== "string" || cron === undefined)) throw new TypeError('timezone must be a name such as "Europe/Berlin", and needs cron');
@@ -100,6 +104,7 @@ function checkedOptions(name: string, options: TaskOptions & { input?: StandardS
     name,
     queue: checkedQueue(queue),
     retries: integer("retries", retries, 0, RETRIES_MAX),
+    throws: [...throws],
     backoff: checkedBackoff("backoff", backoff),
     maxBackoff: checkedBackoff("maxBackoff", maxBackoff),
     jitter,
@@ -155,6 +160,7 @@ export function taskPolicy(tasks: ReadonlyMap<string | undefined, TaskRules>): J
     },
     timeout: ({ task }) => tasks.get(task)?.timeout ?? Infinity,
     isLastAttempt: ({ task, failures }) => (tasks.get(task)?.retries ?? Infinity) <= failures,
+    isExpected: ({ task }, error) => isExpected(error, tasks.get(task)?.throws ?? []),
     onFailure({ task, failures }, retry) {
       const rules = tasks.get(task);
       return rules ? verdictOnFailure(rules, failures, retry, Math.random()) : retry;

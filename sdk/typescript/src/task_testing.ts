@@ -266,6 +266,7 @@ export class TestJobs {
     const cancel = task.timeout === Infinity ? undefined : after(task.timeout, () => execution.interrupt(timeoutError(task.timeout), "timeout"));
     const host: HandlingHost<TestExecution> = {
       report: this.#report,
+      isExpected: this.#registry.policy.isExpected,
       afterInterruption: ({ controller }) => {
         if (!job.ended) this.#report(execution.labelled(controller.signal.reason));
         return outcomeOf(controller.signal.reason);

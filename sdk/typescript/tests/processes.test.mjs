@@ -38,6 +38,12 @@ describe("child processes", { concurrency: 3 }, () => {
     assert.deepEqual((await run("parent")).result, [1, 4, 9]);
   });
 
+  test("an error that a task throws is stored in place of its result", async (t) => {
+    const { run } = worked(t, "expected", "--processes 1", 'app.task("reserve", { throws: [RangeError] }, () => Promise.reject(new RangeError("sold out")));');
+    const { state, resultError } = await run("reserve");
+    assert.deepEqual([state, resultError], ["done", "RangeError: sold out"]);
+  });
+
   test("a handler has its job, its hook and its verdicts, and can submit", async (t) => {
     const { jobs, run, running } = worked(t, "all", "--processes 1", `
       let hooked;

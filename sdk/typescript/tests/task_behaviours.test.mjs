@@ -59,6 +59,17 @@ function behaviours(behaviour) {
     assert.deepEqual([error, job.attempt], ["declined", 1]);
   });
 
+  behaviour("an error that a task throws fails only its caller", async (app, run) => {
+    const [dead, errors] = [[], [new Retry(0), new AggregateError([new RangeError("few"), new Error("offline")]), new RangeError("sold out")]];
+    const reserve = app.task("reserve", { backoff: 1, throws: [RangeError, Retry], onDead: (job) => dead.push(job) }, (_, { failures }) => Promise.reject(errors[failures]));
+    const slow = app.task("slow", { timeout: 20, retries: 0, throws: [Error] }, (_, job) => untilStopped(job).then(() => job.signal.throwIfAborted()));
+    const [handle, late] = [await reserve.submit(), await slow.submit()];
+    run();
+    const { status, error, job } = await failureOf(handle);
+    assert.deepEqual([status, error, job.attempt, (await failureOf(late)).status, dead], ["done", "RangeError: sold out", 3, "dead", []]);
+    assert.deepEqual(app.errors.filter(({ task }) => task === "reserve"), [errors[1]]);
+  });
+
   behaviour("a timeout stops the handler, and is a failure", async (app, run) => {
     const reasons = [];
     // With it, the node sets no deadline of its own, which a loaded machine could miss.

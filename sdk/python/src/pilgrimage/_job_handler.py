@@ -11,7 +11,16 @@ from typing import Any
 from ._handlers import awaited, check_handler, is_unstarted_generator
 from ._job_spawns import Spawn
 from ._job_values import output_json
-from ._outcomes import Outcome, Reject, Retry, is_failure, is_retried, outcome_of
+from ._outcomes import (
+    Outcome,
+    Reject,
+    Retry,
+    expected_error,
+    is_failure,
+    is_retried,
+    outcome_of,
+    shortened,
+)
 from ._running_job import Attempt, RunningJob, logged
 from ._stacks import described, stack_of
 from ._transport import log
@@ -103,6 +112,10 @@ def report(attempt: Attempt, error: Exception | None, end: Callable[[Attempt, Ou
         return end(attempt, None)
     outcome: Outcome | None = Retry()
     try:
+        if attempt.stopped is None and (expected := expected_error(error, attempt.throws)) is not None:
+            # Only a job that is done leaves no dead letter.
+            attempt.result, attempt.result_error, attempt.has_spawned, outcome = b"null", shortened(described(expected)), False, None
+            return None
         # A node stores a stack only with a reason.
         outcome = None if error is None else outcome_of(error, needs_reason=True)
         # The failure may have come from the hook or the runner.
@@ -119,6 +132,8 @@ def log_failure(attempt: Attempt, error: BaseException | None) -> None:
     """Logs one error for an attempt. Of a handler that was stopped, only a timeout is an error."""
     if attempt.stopped is not None:
         error = attempt.stopped.error
+    elif expected_error(error, attempt.throws) is not None:
+        return
     if isinstance(error, Exception) and is_failure(error) and attempt.is_first_failure():
         # A logging handler that fails must not change the job's outcome.
         with suppress(Exception):

@@ -91,7 +91,7 @@ class _WithDetails:
 
     @property
     def result_error(self) -> str | None:
-        """Why it is done without a result: what its handler returned could not be stored."""
+        """Why it is done without a result: its task has raised an error that it `throws`, or what it returned could not be stored."""
         return self._details.result_error
 
     @property

@@ -83,6 +83,12 @@ def is_retried(error: Exception, retry_on: tuple[type[Exception], ...]) -> bool:
     return any(isinstance(part, (Retry, *retry_on)) for part in (error, *_leaves(error)))
 
 
+def expected_error(error: BaseException | None, throws: tuple[type[Exception], ...]) -> Exception | None:
+    """The first error of a handler that has raised nothing but what it `throws`. `Retry`, `Snooze` and `Reject` keep their meaning."""
+    leaves = list(_leaves(error)) if throws and isinstance(error, Exception) else []
+    return leaves[0] if leaves and all(isinstance(leaf, throws) and not isinstance(leaf, Outcome) for leaf in leaves) else None
+
+
 def _default_reason(verdict: Retry | Reject) -> str:
     return shortened(type(verdict).__name__ if verdict.__cause__ is None else described(verdict.__cause__))
 

@@ -58,10 +58,11 @@ class Attempt:
         self.id = job_id(delivery["topic"], delivery["partition"], delivery["offset"], delivery["timestamp"])
         self.token, self.number, self.lock = delivery["token"], delivery["attempt"], delivery["lock_ms"] / 1000
         self.read_children = read_children
-        # The handler of an app's tasks sets these three.
+        # The handler of an app's tasks sets these four.
         self.decode_result: DecodeResult = stored_result
         self.runs_task = False
         self.retry_on: tuple[type[Exception], ...] = (Exception,)
+        self.throws: tuple[type[Exception], ...] = ()
         self.task: str | None = None
         for name, value in delivery.get("headers", ()):
             if name == "task":
@@ -84,7 +85,7 @@ class Attempt:
         self.outcome: Outcome | None = None
         # Whether the handler has called `spawn`. If it succeeds, `result` has the fields of that request.
         self.has_spawned = False
-        # Why what it has returned cannot be stored.
+        # Why it has no result: what it has returned cannot be stored, or it has raised an error that its task `throws`.
         self.result_error: str | None = None
         self._mutex = threading.Lock()
         self._values: deque[bytes] = deque()

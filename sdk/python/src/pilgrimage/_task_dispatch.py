@@ -58,7 +58,8 @@ class Dispatch:
                 self._warn(str(error), job)
                 raise snooze from None
             raise logged(job._attempt, Reject(str(error))) from None
-        job._attempt.runs_task, job._attempt.decode_result, job._attempt.retry_on = True, self._child_result, task.rules.retry_on
+        attempt = job._attempt
+        attempt.runs_task, attempt.decode_result, attempt.retry_on, attempt.throws = True, self._child_result, task.rules.retry_on, task.rules.throws
         return self._call(job, task.name, task.function, bound.args, bound.kwargs, task.values.encode_result)
 
     def run_letter(self, queue: str, letter: RunningJob) -> object:
@@ -89,7 +90,7 @@ class Dispatch:
 
     def _call(self, job: RunningJob, name: str, function: Function, args: tuple[Any, ...], kwargs: dict[str, Any], encode: Callable[[object], object]) -> object:
         async def later(start: Callable[[], Awaitable[object]]) -> object:
-            with TaskSpan(name, job.id), _ExitFails():
+            with TaskSpan(name, job.id, job._attempt.throws), _ExitFails():
                 return encode(await awaited(start()))
 
         # Each job has a context of its own.
@@ -97,6 +98,6 @@ class Dispatch:
         function = self._adapt(function)
         if inspect.iscoroutinefunction(function):
             return later(lambda: function(*args, **kwargs))
-        with TaskSpan(name, job.id), _ExitFails():
+        with TaskSpan(name, job.id, job._attempt.throws), _ExitFails():
             result = function(*args, **kwargs)
         return later(lambda: result) if inspect.isawaitable(result) else encode(result)

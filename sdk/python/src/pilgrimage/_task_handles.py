@@ -27,7 +27,7 @@ class TaskError(Exception):
 
 
 class TaskFailedError(TaskError):
-    """The job has ended without a result: it is dead, cancelled or expired, or it is done and its result was not stored or has expired."""
+    """The job has ended without a result: it is dead, cancelled or expired, its task has raised an error that it `throws`, or its result was not stored or has expired."""
 
 
 class TaskPendingError(TaskError):
@@ -39,7 +39,7 @@ def _why_no_result(job: Job) -> str | None:
         return job.status if job.last_error is None else f"{job.status}: {job.last_error}"
     if job.result_expired:
         return "done, but retention has deleted its result"
-    return None if job.has_result else f"done, but {job.result_error or 'it has no result'}"
+    return None if job.has_result else "done, but has no result" + (f": {job.result_error}" if job.result_error else "")
 
 
 class AsyncTaskHandle[R]:

@@ -45,6 +45,8 @@ class TaskOptions(TypedDict, total=False):
     retries: int
     retry_on: type[Exception] | tuple[type[Exception], ...]
     """Any other error makes the job dead at once. `Retry`, a timeout and a crash are always retried."""
+    throws: type[Exception] | tuple[type[Exception], ...]
+    """Expected errors. The job is done, with the error in place of a result, and is neither retried nor logged."""
     backoff: Duration
     max_backoff: Duration
     jitter: bool
@@ -63,6 +65,13 @@ def checked_name(option: str, name: object) -> str:
     return name
 
 
+def _checked_classes(option: str, given: object) -> tuple[type[Exception], ...]:
+    kinds = given if isinstance(given, tuple) else (given,)
+    if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in kinds):
+        raise TypeError(f"{option} must be an exception class or a tuple of them, not {given!r}")
+    return kinds
+
+
 class Rules:
     """The validated options of a task. Durations are in seconds."""
 
@@ -77,9 +86,7 @@ class Rules:
         self.priority = checked_priority(options.get("priority"))
         self.expires = None if (expires := options.get("expires")) is None else positive_seconds("expires", expires)
         self.cron, self.timezone, self.on_dead = options.get("cron"), options.get("timezone"), options.get("on_dead")
-        self.retry_on = kinds if isinstance(kinds := options.get("retry_on", Exception), tuple) else (kinds,)
-        if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in self.retry_on):
-            raise TypeError(f"retry_on must be an exception class or a tuple of them, not {kinds!r}")
+        self.retry_on, self.throws = _checked_classes("retry_on", options.get("retry_on", Exception)), _checked_classes("throws", options.get("throws", ()))
         if type(self.retries) is not int or not 0 <= self.retries <= _MAX_RETRIES:
             raise ValueError(f"retries must be an integer from 0 to {_MAX_RETRIES}, not {self.retries!r}")
         if self.max_backoff > _MAX_BACKOFF:

@@ -72,6 +72,7 @@ function serve(workers: QueueWork[], around: JobHook | undefined, report: (error
   if (!work) throw new Error(`the app no longer has the queue ${terms.queue}`);
   const handling = new Handling<unknown, ChildExecution>(async ({ job }) => work.handler(job), around, {
     report,
+    isExpected: (job, error) => work.policy?.isExpected(job, error) ?? false,
     // The parent knows the cause, and chooses the verdict.
     afterInterruption: () => new Snooze(),
     withoutValue: (execution, cause) => resultError(report, execution, cause),
