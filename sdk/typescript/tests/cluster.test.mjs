@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { Client } from "pilgrimage-client";
-import { http, range, sorted, start, stopNodesAfterwards, until, values } from "./support.mjs";
+import { http, intercepting, range, sorted, start, stopNodesAfterwards, until, values } from "./support.mjs";
 
 const RECORDS = 600;
 const KEYS = 10;
@@ -82,6 +82,41 @@ describe("three nodes", () => {
 
     for (const exact of [await values(client, "input"), read, await values(client, "output")]) assert.deepEqual(byKey(exact), byKey(range(RECORDS)));
     for (const atLeastOnce of [worked, consumed]) assert.deepEqual(sorted(atLeastOnce), range(RECORDS));
+  });
+
+  test("a burst of calls for a partition without a leader leaves permits for another partition", async () => {
+    const nodes = await startCluster();
+    const [events, failed] = [[], new Set()];
+    const fetch = intercepting(async ({ body }, forward) => {
+      const value = body?.records?.[0].value;
+      events.push(`sent ${value}`);
+      const response = await forward();
+      events.push("response");
+      if (!response.ok) failed.add(value);
+      return response;
+    });
+    const client = new Client(nodes[0].url, { retryFor: "4m", fetch });
+    await client.topics.create("halved", { partitions: 3, replicationFactor: 1 });
+    const { partitions } = await http(nodes[0], "GET", "/v1/topics/halved/partitions");
+    const [lost, healthy] = ["three", "one"].map((id) => partitions.find(({ leader }) => leader === id).partition);
+    // A call with an idempotency key has a request of its own.
+    const publish = (partition, value) => client.publish("halved", value, { partition, idempotencyKey: `call-${value}` });
+    await Promise.all([publish(lost, 0), publish(healthy, 1)]);
+    nodes[2].pause();
+
+    const passes = async (value, call) => {
+      events.length = 0;
+      await call(value);
+      assert.ok(events.indexOf(`sent ${value}`) < events.indexOf("response"), `${value} has waited for the permit of another call`);
+    };
+    const stuck = range(122).slice(2).map((value) => publish(lost, value));
+    await passes("beside", (value) => client.publish("beside", value, { idempotencyKey: value }));
+    await until("the retries", () => failed.size >= stuck.length);
+    await passes(122, (value) => publish(healthy, value));
+
+    nodes[2].resume();
+    await Promise.all(stuck);
+    assert.deepEqual(sorted(await values(client, "halved")), range(123));
   });
 
   test("a partition without a leader holds up only its own records", async () => {
