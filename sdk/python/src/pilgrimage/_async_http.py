@@ -202,26 +202,27 @@ class _Exchange:
                 return self
             body.content.set_read_chunk_size(sys.maxsize)
             parts = []
-            while part := await self._next_part():
-                parts.append(part)
+            while not body.content.at_eof():
+                async with self._read_timeout(body):
+                    parts.append(await body.content.readany())
             self.response.content = self._decoder.whole(b"".join(parts))
         await self.close()
         return WholeStream(self.response)
 
-    async def _next_part(self) -> bytes:
+    def _read_timeout(self, body: aiohttp.ClientResponse) -> asyncio.Timeout:
         """After a malformed chunk, aiohttp ends its own timeout, but wakes no reader."""
-        assert self._body is not None
-        content = self._body.content
-        async with asyncio.timeout(None if content.is_eof() else self._timeout):
-            return await content.readany()
+        return asyncio.timeout(None if body.content.is_eof() else self._timeout)
 
     async def read(self) -> bytes:
+        assert self._body is not None
         async with self:
             while not self._is_closed:
-                if not (part := await self._next_part()):
-                    await self.close()
-                elif chunk := self._decoder.part(part):
+                async with self._read_timeout(self._body):
+                    part, is_end_of_chunk = await self._body.content.readchunk()
+                if chunk := self._decoder.part(part):
                     return chunk
+                if not part and not is_end_of_chunk:
+                    await self.close()
         return b""
 
     async def close(self) -> None:
