@@ -113,6 +113,18 @@ def test_an_old_worker_leaves_a_dead_letter_to_the_release_that_added_its_hook(c
         assert wait_until(lambda: dead)[0].id == handle.id
 
 
+def test_the_job_of_a_removed_task_says_why_it_waits(app, client, name):
+    id = client.jobs(name).submit({}, headers={"task": "removed"})
+    with working(app):
+        wait_until(lambda: (client.jobs(name).get(id).attempt or 0) > 1)
+    assert client.jobs(name).get(id).last_error == "the last worker did not know the task 'removed'"
+    new = Tasks(client, name, deadline=TIMEOUT)
+    new.task(lambda: 1, name="removed", retries=0)
+    with working(new):
+        job = client.jobs(name).get(id, wait=TIMEOUT)
+    assert (job.state, job.last_error) == ("done", None)
+
+
 def test_the_job_of_a_removed_task_dies_with_its_reason(app, client, name, monkeypatch):
     monkeypatch.setattr("pilgrimage._task_rules._MAX_SNOOZES", 1)
     client.queue(name).configure(max_deliveries=2, backoff=0.01)

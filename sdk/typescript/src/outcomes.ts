@@ -43,10 +43,13 @@ export class Snooze extends Error {
   readonly delay: number;
   /** Whether the other messages of its key wait too, for at most an hour. That needs a fair queue. */
   readonly wholeKey: boolean;
+  /** What its job shows as `lastError`. Nodes before 0.9.0 refuse it. */
+  readonly reason?: string | undefined;
 
-  constructor(delay: Duration | Date = 0, options: { wholeKey?: boolean | undefined } = {}) {
+  constructor(delay: Duration | Date = 0, options: { wholeKey?: boolean | undefined; reason?: string | undefined } = {}) {
     super("put the message off");
-    onlyOptions(options, ["wholeKey"]);
+    onlyOptions(options, ["wholeKey", "reason"]);
+    this.reason = options.reason?.toString();
     this.delay = checkedDelay(delay);
     this.wholeKey = options.wholeKey ?? false;
     if (typeof this.wholeKey !== "boolean") throw new TypeError("wholeKey must be true or false");
@@ -72,8 +75,8 @@ export function release(token: string, { delay, reason }: Retry): wire.Release {
   return { token, delay: durationText("delay", delay), reason: reason && shortened(reason) };
 }
 
-export function snooze(token: string, { delay, wholeKey }: Snooze): wire.Snooze {
-  return { token, delay: durationText("delay", delay), whole_key: wholeKey };
+export function snooze(token: string, { delay, wholeKey, reason }: Snooze): wire.Snooze {
+  return { token, delay: durationText("delay", delay), whole_key: wholeKey, reason: reason ? shortened(reason) : undefined };
 }
 
 function leaves(error: unknown): unknown[] {

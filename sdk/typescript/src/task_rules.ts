@@ -141,7 +141,8 @@ export function verdictOnFailure(task: TaskRules, failures: number, retry: Retry
 /** Old workers meet new tasks in every deploy, so such a job waits for another worker without using up a delivery. */
 export function verdictOnUnknown(task: string, attempt: number, failures: number): Snooze | Retry {
   if (SNOOZES_MAX <= attempt - 1 - failures) return new Retry(undefined, { reason: `no worker knows the task ${task}` });
-  return new Snooze(Math.min(Math.max(attempt - UNKNOWN_QUICK_ATTEMPTS, 1) * UNKNOWN_STEP, UNKNOWN_DELAY_MAX));
+  const delay = Math.min(Math.max(attempt - UNKNOWN_QUICK_ATTEMPTS, 1) * UNKNOWN_STEP, UNKNOWN_DELAY_MAX);
+  return new Snooze(delay, { reason: `the last worker did not know the task ${task}` });
 }
 
 /** Marks the jobs of a task with `onDead`, so that a worker of an earlier release leaves their letters to one that has the hook. */

@@ -288,6 +288,7 @@ export class TestJobs {
       return this.#ledger.end(entry, { state: "done", result: value, resultError: error, lastError: undefined, stack: undefined });
     }
     const verdict = result instanceof Retry ? this.#registry.policy.onFailure({ task: task.name, failures: entry.failures++ }, result) : result;
+    if (verdict instanceof Snooze && verdict.reason) Object.assign(job, { lastError: shortened(verdict.reason), stack: undefined });
     if (verdict instanceof Snooze) this.#additions++;
     else Object.assign(job, { lastError: shortened(verdict instanceof Retry ? verdict.reason : verdict.message), stack });
     if (verdict instanceof Retry || verdict instanceof Snooze) {

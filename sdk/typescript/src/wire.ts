@@ -460,6 +460,7 @@ export type Renew = {
 
 export type Snooze = {
   delay?: string | null;
+  reason?: string | null;
   token: string;
   whole_key?: boolean;
 };

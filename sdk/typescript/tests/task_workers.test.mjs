@@ -32,6 +32,7 @@ describe("tasks on a node", () => {
       const handles = await report.submitMany([{ n: 1 }, { n: 2 }]);
       for (const handle of handles) await until("a second snooze", async () => (await handle.get()).attempt >= 2);
       assert.ok(old.errors.some(({ message }) => message.includes('does not know the task "report"')));
+      assert.equal((await handles[0].get()).lastError, "the last worker did not know the task report");
 
       startWork(t, next, { concurrency: 4 });
       await until("the new schedule", () => exists(client.schedules.describe("deploy.cron.report")));

@@ -459,6 +459,9 @@ pub struct Snooze {
     /// Whether the other messages of its key wait too, for at most an hour. That needs a fair queue.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub whole_key: bool,
+    /// Why it waits. It is the job's `last_error`, although no attempt has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 impl From<String> for Snooze {
@@ -467,6 +470,7 @@ impl From<String> for Snooze {
             token,
             delay: None,
             whole_key: false,
+            reason: None,
         }
     }
 }

@@ -162,6 +162,7 @@ pub(super) async fn finished_messages(
 }
 
 /// The actions of a request, apart from its snoozes: its acceptances, releases, rejections and renewals, in that order.
+/// The reasons of all, also of the snoozes, are noted here.
 pub(super) async fn actions(
     app: &AdmittedApp,
     caller: &Caller,
@@ -192,6 +193,11 @@ pub(super) async fn actions(
                 .filter(|it| it.stack.is_some()),
         );
         actions.push((token, Action::Reject { reason }));
+    }
+    for snoozed in &request.snooze {
+        if let Some(reason) = &snoozed.reason {
+            failures.extend(failure(token(&snoozed.token)?, reason, None)?);
+        }
     }
     let mut timeouts = Vec::new();
     for renewed in &request.renew {

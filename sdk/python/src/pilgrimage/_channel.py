@@ -41,7 +41,7 @@ class Channel:
 
 def encode_outcome(outcome: Outcome) -> tuple[object, ...]:
     if isinstance(outcome, Snooze):
-        return "snooze", float(outcome.delay), outcome.whole_key
+        return "snooze", float(outcome.delay), outcome.whole_key, outcome.reason
     if isinstance(outcome, Reject):
         return "reject", str(outcome), outcome._stack
     return "retry", None if outcome.delay is None else float(outcome.delay), outcome.reason, outcome._stack
@@ -49,7 +49,7 @@ def encode_outcome(outcome: Outcome) -> tuple[object, ...]:
 
 def decode_outcome(kind: str, *fields: Any) -> Outcome:
     if kind == "snooze":
-        return Snooze(fields[0], whole_key=fields[1])
+        return Snooze(fields[0], whole_key=fields[1], reason=fields[2])
     outcome = Reject(fields[0]) if kind == "reject" else Retry(fields[0], reason=fields[1])
     outcome._stack = fields[-1]
     return outcome

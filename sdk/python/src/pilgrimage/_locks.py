@@ -54,7 +54,10 @@ def _rejection(token: str, reject: Reject) -> _wire.Reject:
 
 
 def snooze(token: str, outcome: Snooze) -> _wire.Snooze:
-    return {"token": token, "delay": duration_text(outcome.delay), "whole_key": outcome.whole_key}
+    entry: _wire.Snooze = {"token": token, "delay": duration_text(outcome.delay), "whole_key": outcome.whole_key}
+    if outcome.reason:
+        entry["reason"] = shortened(outcome.reason)
+    return entry
 
 
 def _completion(token: str, result: Result) -> bytes:

@@ -39,13 +39,16 @@ class Snooze(Exception):
     """Raised by a handler to have its message delivered again after `delay`, without using up a delivery.
 
     With `whole_key`, the other messages of its key wait too, for at most an hour. That needs a fair queue.
+    Its job shows `reason` as its `last_error`. Nodes before 0.9.0 refuse a reason.
     """
 
     delay: float = 0
     whole_key: bool = False
+    reason: str | None = None
 
-    def __init__(self, delay: Duration | datetime = 0, *, whole_key: bool = False) -> None:
+    def __init__(self, delay: Duration | datetime = 0, *, whole_key: bool = False, reason: str | None = None) -> None:
         super().__init__(delay)
+        self.reason = reason
         self.delay, self.whole_key = _delay_seconds(delay), bool(whole_key)
 
 
@@ -101,8 +104,8 @@ def outcome_of(error: Exception, needs_reason: bool = False) -> Outcome:
         return Reject(_default_reason(rejections[0]) if needs_reason and not reason else reason)
     if retries := [leaf for leaf in leaves if isinstance(leaf, Retry | Snooze)]:
         longest = max(retries, key=lambda retry: retry.delay or 0)
-        if isinstance(longest, Snooze):
-            return Snooze(longest.delay, whole_key=longest.whole_key)
         reason = "" if longest.reason is None else shortened(longest.reason)
+        if isinstance(longest, Snooze):
+            return Snooze(longest.delay, whole_key=longest.whole_key, reason=reason)
         return Retry(longest.delay, reason=_default_reason(longest) if needs_reason and not reason else reason)
     return Retry(reason=shortened(described(leaves[0])))

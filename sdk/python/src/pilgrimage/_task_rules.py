@@ -121,12 +121,12 @@ def on_unknown(task: str, attempt: int, failures: int) -> Snooze | Retry:
     """Old workers meet new tasks in every deploy."""
     if attempt - 1 - failures >= _MAX_SNOOZES:
         return Retry(reason=f"no worker knows the task {task!r}")
-    return Snooze(min(max(attempt - _SHORT_SNOOZES, 1) * _SNOOZE_STEP, _MAX_SNOOZE))
+    return Snooze(min(max(attempt - _SHORT_SNOOZES, 1) * _SNOOZE_STEP, _MAX_SNOOZE), reason=f"the last worker did not know the task {task!r}")
 
 
 def on_unknown_parameter(attempt: int, failures: int) -> Snooze | None:
     """A new worker may have submitted the job, and then gets it within a minute. After that, the argument counts as a mistake."""
-    return Snooze(_SNOOZE_STEP) if attempt - failures <= _SHORT_SNOOZES else None
+    return Snooze(_SNOOZE_STEP, reason="the last worker did not know one of its arguments") if attempt - failures <= _SHORT_SNOOZES else None
 
 
 def awaits_hook(headers: Mapping[str, object], attempt: int) -> bool:

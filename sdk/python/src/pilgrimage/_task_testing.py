@@ -254,6 +254,8 @@ class MemoryStore:
                 job.update({"last_error": outcome.reason, "stack": outcome._stack})
             else:
                 self._added += 1
+                if outcome.reason:
+                    job.update({"last_error": outcome.reason, "stack": None})
             job["state"] = "retrying"
 
 

@@ -88,6 +88,7 @@ class Snooze(TypedDict):
     """A message to put off without spending a delivery. Build it from the token."""
 
     delay: NotRequired[str | None]
+    reason: NotRequired[str | None]
     token: str
     whole_key: NotRequired[bool]
 

@@ -36,18 +36,19 @@ export interface LastWords {
   stack?: string | undefined;
 }
 
-type PlainResult = string | { retry: number | undefined; reason: string } | { snooze: number; wholeKey: boolean } | { reject: string };
+type PlainResult = string | { retry: number | undefined; reason: string } | { snooze: number; wholeKey: boolean; reason: string } | { reject: string };
 
 export function toPlain(result: string | Verdict): PlainResult {
   if (typeof result === "string") return result;
   if (result instanceof Retry) return { retry: result.delay, reason: shortened(result.reason) };
-  return result instanceof Snooze ? { snooze: result.delay, wholeKey: result.wholeKey } : { reject: shortened(result.message) };
+  if (result instanceof Snooze) return { snooze: result.delay, wholeKey: result.wholeKey, reason: shortened(result.reason ?? "") };
+  return { reject: shortened(result.message) };
 }
 
 export function fromPlain(result: PlainResult): string | Verdict {
   if (typeof result === "string") return result;
   if ("retry" in result) return new Retry(result.retry, { reason: result.reason });
-  return "snooze" in result ? new Snooze(result.snooze, { wholeKey: result.wholeKey }) : new Reject(result.reject);
+  return "snooze" in result ? new Snooze(result.snooze, { wholeKey: result.wholeKey, reason: result.reason }) : new Reject(result.reject);
 }
 
 /** Windows has no process groups. There, a child ends with its parent unless it is detached. */
