@@ -214,9 +214,10 @@ impl<'a> Leader<'a> {
         }
         if !self.pipeline.has_inflight() && std::mem::take(&mut self.is_compaction_due) {
             let deletes_by = (replica.deletes_by)();
+            let passing = self.pipeline.take_transaction_bytes();
             let snapshots = replica
                 .compactor
-                .step(&replica.log, state, deletes_by)
+                .step(&replica.log, state, passing, deletes_by)
                 .await;
             self.pipeline.propose_each(snapshots);
         }

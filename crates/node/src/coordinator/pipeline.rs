@@ -80,6 +80,8 @@ pub(super) struct Pipeline {
     committed: Offset,
     inflight: Option<Inflight>,
     unstable: Unstable,
+    /// The bytes of transactions' records that were proposed since the compactor last asked.
+    transaction_bytes: u64,
 }
 
 impl Pipeline {
@@ -89,7 +91,12 @@ impl Pipeline {
             committed,
             inflight: None,
             unstable: Unstable::default(),
+            transaction_bytes: 0,
         }
+    }
+
+    pub(super) fn take_transaction_bytes(&mut self) -> u64 {
+        std::mem::take(&mut self.transaction_bytes)
     }
 
     pub(super) fn committed(&self) -> Offset {
@@ -117,7 +124,13 @@ impl Pipeline {
 
     fn propose(&mut self, entries: Proposal) {
         if !entries.is_empty() {
-            self.unstable.bytes += entries.iter().map(|(_, it)| it.weight()).sum::<usize>();
+            for (subject, entry) in &entries {
+                let weight = entry.weight();
+                self.unstable.bytes += weight;
+                if matches!(subject, Subject::Transaction(_)) {
+                    self.transaction_bytes += weight as u64;
+                }
+            }
             self.unstable.proposals.push(entries);
         }
     }

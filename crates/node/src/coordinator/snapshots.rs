@@ -28,6 +28,8 @@ struct SizeRule {
     compacted_bytes: u64,
     /// Whether that size may include records that were on their way to their topics.
     may_shrink: bool,
+    /// The bytes of such records that have arrived during the present compaction.
+    passing_bytes: u64,
 }
 
 impl SizeRule {
@@ -45,6 +47,12 @@ impl SizeRule {
             (self.compacted_bytes, self.may_shrink) = (bytes, has_doubled);
         }
         begins
+    }
+
+    /// A compaction has left so many bytes.
+    fn ends(&mut self, bytes: u64) {
+        self.compacted_bytes = bytes;
+        self.may_shrink |= bytes / 4 < std::mem::take(&mut self.passing_bytes);
     }
 }
 
@@ -86,13 +94,17 @@ impl Compactor {
     }
 
     /// Trims the log, or returns the snapshots that will allow it. No append may be in flight, because its snapshots
-    /// would still count as old.
+    /// would still count as old. Transactions have added `passing_bytes` since the last step.
     pub(super) async fn step(
         &mut self,
         log: &PartitionHandle,
         state: &State,
+        passing_bytes: u64,
         deletes_by: Option<Timestamp>,
     ) -> Vec<(Subject, Entry)> {
+        if self.goal.is_some() {
+            self.size.passing_bytes += passing_bytes;
+        }
         if log.is_kept() {
             return Vec::new();
         }
@@ -123,7 +135,7 @@ impl Compactor {
         if trims_from <= needed {
             // The next step retries a trim that fails.
             if log.trim(needed).await.is_ok() && self.goal.take().is_some() {
-                self.size.compacted_bytes = reader.stats().bytes;
+                self.size.ends(reader.stats().bytes);
             }
             tuning::report(RarePath::CoordinatorTrim, || start < reader.log_start());
             return Vec::new();
@@ -156,6 +168,19 @@ mod tests {
                 begins,
                 "{bytes} of {free}"
             );
+        }
+    }
+
+    #[test]
+    fn records_that_arrive_during_a_compaction_do_not_count_as_state() {
+        for (passing_bytes, begins_again) in [(40 * MIB, true), (MIB, false)] {
+            let mut rule = SizeRule::default();
+            for is_idle in [false, true] {
+                assert!(rule.begins(50 * MIB, 64 * MIB, is_idle));
+                rule.passing_bytes = passing_bytes;
+                rule.ends(50 * MIB);
+            }
+            assert_eq!(rule.begins(50 * MIB, 64 * MIB, true), begins_again);
         }
     }
 
