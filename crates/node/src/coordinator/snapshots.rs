@@ -26,9 +26,7 @@ const SNAPSHOTS_PER_STEP: usize = 64;
 struct SizeRule {
     /// The least size of the log since its last compaction. The state may be large by itself.
     compacted_bytes: u64,
-    /// Whether that size may include records that were on their way to their topics.
-    may_shrink: bool,
-    /// The bytes of such records that have arrived during the present compaction.
+    /// The bytes of transactions' records since that compaction began. That size may include them, but they are no state.
     passing_bytes: u64,
 }
 
@@ -42,17 +40,11 @@ impl SizeRule {
         let begins = share.clamp(LOG_BYTES_MIN, LOG_BYTES_MAX) <= bytes
             // Snapshots that do not fit would end the leadership.
             && LOG_BYTES_MIN <= free
-            && (has_doubled || is_idle && self.may_shrink);
+            && (has_doubled || is_idle && bytes / 4 < self.passing_bytes);
         if begins {
-            (self.compacted_bytes, self.may_shrink) = (bytes, has_doubled);
+            (self.compacted_bytes, self.passing_bytes) = (bytes, 0);
         }
         begins
-    }
-
-    /// A compaction has left so many bytes.
-    fn ends(&mut self, bytes: u64) {
-        self.compacted_bytes = bytes;
-        self.may_shrink |= bytes / 4 < std::mem::take(&mut self.passing_bytes);
     }
 }
 
@@ -102,9 +94,6 @@ impl Compactor {
         passing_bytes: u64,
         deletes_by: Option<Timestamp>,
     ) -> Vec<(Subject, Entry)> {
-        if self.goal.is_some() {
-            self.size.passing_bytes += passing_bytes;
-        }
         if log.is_kept() {
             return Vec::new();
         }
@@ -115,6 +104,8 @@ impl Compactor {
         if self.goal.is_none() && self.size.begins(reader.stats().bytes, free, is_idle) {
             self.goal = Some(end);
         }
+        // Only now, because they may be appended behind that goal.
+        self.size.passing_bytes += passing_bytes;
         if self.goal.is_none()
             && start < end
             && LOG_BYTES_MIN <= free
@@ -135,7 +126,7 @@ impl Compactor {
         if trims_from <= needed {
             // The next step retries a trim that fails.
             if log.trim(needed).await.is_ok() && self.goal.take().is_some() {
-                self.size.ends(reader.stats().bytes);
+                self.size.compacted_bytes = reader.stats().bytes;
             }
             tuning::report(RarePath::CoordinatorTrim, || start < reader.log_start());
             return Vec::new();
@@ -172,30 +163,21 @@ mod tests {
     }
 
     #[test]
-    fn records_that_arrive_during_a_compaction_do_not_count_as_state() {
-        for (passing_bytes, begins_again) in [(40 * MIB, true), (MIB, false)] {
-            let mut rule = SizeRule::default();
-            for is_idle in [false, true] {
-                assert!(rule.begins(50 * MIB, 64 * MIB, is_idle));
-                rule.passing_bytes = passing_bytes;
-                rule.ends(50 * MIB);
-            }
-            assert_eq!(rule.begins(50 * MIB, 64 * MIB, true), begins_again);
-        }
+    fn a_large_state_is_written_again_only_after_the_log_has_doubled() {
+        let mut rule = SizeRule::default();
+        let steps = [(50, false), (50, true), (99, true), (100, false)];
+        let begun = steps.map(|(size, is_idle)| rule.begins(size * MIB, 64 * MIB, is_idle));
+        assert_eq!(begun, [true, false, false, true]);
     }
 
     #[test]
-    fn a_large_state_is_written_again_once_when_idle_and_then_only_after_the_log_has_doubled() {
-        let mut rule = SizeRule::default();
-        let steps = [
-            (50, false),
-            (50, false),
-            (50, true),
-            (50, true),
-            (99, true),
-            (100, false),
-        ];
-        let begun = steps.map(|(size, is_idle)| rule.begins(size * MIB, 64 * MIB, is_idle));
-        assert_eq!(begun, [true, false, true, false, false, true]);
+    fn an_idle_log_is_compacted_once_if_much_of_it_has_only_passed_through() {
+        for (passing, begins) in [(13, true), (12, false)] {
+            let mut rule = SizeRule::default();
+            assert!(rule.begins(50 * MIB, 64 * MIB, false));
+            rule.passing_bytes += passing * MIB;
+            let begun = [false, true, true].map(|is_idle| rule.begins(50 * MIB, 64 * MIB, is_idle));
+            assert_eq!(begun, [false, begins, false]);
+        }
     }
 }

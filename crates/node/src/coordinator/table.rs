@@ -224,6 +224,9 @@ impl File {
             // Without it, a power cut during a checkpoint can corrupt the file on macOS.
             .pragma("fullfsync", "ON")
             .pragma("trusted_schema", "OFF")
+            // Large results pass through the journal, which would keep its greatest size for ever.
+            .pragma("wal_autocheckpoint", "256")
+            .pragma("journal_size_limit", "1048576")
             .disable_statement_logging();
         // Nothing reads the file before the connection is in its place, from where it is closed.
         let open = self.open.insert(options.connect().await?);
@@ -452,6 +455,9 @@ mod tests {
     use super::*;
     use crate::coordinator::encoded::tests::ordinary;
 
+    /// The subject whose row has 3 MB.
+    const HUGE: u128 = 9_999;
+
     fn checkpoint(
         table: &Table,
         partition: u32,
@@ -459,7 +465,12 @@ mod tests {
         replaces_all: bool,
     ) -> oneshot::Receiver<Duration> {
         let mut transaction = ordinary(subject as i64);
-        transaction.spread = vec![1; if subject == 500 { 2_000 } else { 1 }];
+        let topics = match subject {
+            500 => 2_000,
+            HUGE => 1_500_000,
+            _ => 1,
+        };
+        transaction.spread = vec![1; topics];
         let value = SubjectState::Transaction(transaction);
         let snapshot = Some(Offset(subject as u64));
         let (done, written) = oneshot::channel();
@@ -493,6 +504,18 @@ mod tests {
                 .map(Subject::Transaction)
                 .collect(),
         )
+    }
+
+    #[tokio::test]
+    async fn the_journal_does_not_keep_the_space_of_a_huge_row() {
+        let (dir, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
+        let table = Table::start(dir.path(), &tasks);
+        for subject in [HUGE, 1] {
+            checkpoint(&table, 0, subject, true).await.unwrap();
+        }
+        let journal = std::fs::metadata(dir.path().join("consumers.db-wal")).unwrap();
+        assert!(journal.len() <= 1 << 20, "{journal:?}");
+        tasks.stop();
     }
 
     #[tokio::test]
