@@ -162,4 +162,4 @@ class Cluster:
     def check_alive(self) -> None:
         for node in self.nodes:
             if node.running and node.running.process.poll() is not None:
-                require(False, "a node stopped by itself", node.name, node.running.log()[-1000:])
+                require(False, "a node stopped by itself", node.name, node.running.process.returncode, node.running.log()[-1000:])

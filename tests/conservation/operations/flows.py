@@ -82,7 +82,13 @@ def cancel_flow(world: World, which: int) -> object:
     """The id may be that of a replaced job or of a parent."""
     flows = world.flows
     job = pick([it for it in flows.jobs if it.id and not (it.spawn.then if it.spawn else it).has_ended][-8:], which)
-    told = world.http.call("POST", f"{PATH}/jobs/{job.id}/cancel")
+    try:
+        told = world.http.call("POST", f"{PATH}/jobs/{job.id}/cancel")
+    except Refused as error:
+        # A seed shrinks the number of gaps that a partition may have ahead of its workers. The job must then still run.
+        if error.code != "limit_reached":
+            raise
+        return job.value, error.code
     if told["state"] in ("cancelled", "unknown"):
         flows.cancel(flows.jobs[world.http.get(f"{PATH}/jobs/{job.id}?input=true")["input"]])
     return job.value, told["state"]
