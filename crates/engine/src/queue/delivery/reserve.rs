@@ -150,7 +150,9 @@ impl Queue {
             shares.map(|(partition, share)| (Slot(*number, partition as u32), share))
         });
         let ended = shares.filter(|(_, share)| {
-            !share.has_new() && (also_filtered || share.live.filtered.is_none())
+            // The scan for newer jobs of a name must reach the known end, and then finds the present one.
+            let awaits_scan = self.merges_names() && share.scan_target().is_some();
+            !share.has_new() && !awaits_scan && (also_filtered || share.live.filtered.is_none())
         });
         let ended: Vec<Slot> = ended.map(|(slot, _)| slot).collect();
         for slot in ended {

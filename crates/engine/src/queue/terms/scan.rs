@@ -35,7 +35,7 @@ impl SharePartition {
     }
 
     /// The end of the log as far as it is known, unless the scans have reached that.
-    fn scan_target(&self) -> Option<u64> {
+    pub(crate) fn scan_target(&self) -> Option<u64> {
         let end = match (self.live.terms.scanned_to, self.live.end) {
             (None, None) => u64::MAX,
             _ => self.known_end(),

@@ -161,6 +161,24 @@ fn submits_during_a_run_cause_one_more_run_after_it() {
 }
 
 #[test]
+fn a_fair_queue_runs_no_older_value_while_another_consumer_reads_the_newest() {
+    let [_, mut bed] = beds();
+    bed.submit(named(1));
+    bed.report_ends();
+    let ahead = bed.reserve(0).unwrap();
+    bed.acquire(&ahead);
+    bed.scan();
+    let newest = bed.submit(named(1));
+    bed.report_ends();
+    let _slow_read = bed.reserve(0).unwrap();
+    // One slice of reading ahead ends. The next begins by forgetting where the logs end.
+    bed.pass(5_000);
+    assert!(bed.reserve(0).is_none());
+    bed.pass(5_000);
+    assert_eq!(bed.work(), [newest]);
+}
+
+#[test]
 fn a_name_that_is_submitted_before_every_read_still_runs() {
     for mut bed in beds() {
         let mut has_run = false;
