@@ -18,6 +18,7 @@ use pilgrimage_node::node::rpc::ask;
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a paused subscription finishes the records that its filter excludes.
 const PAUSED_SKIP_MS: usize = 30_000;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Returns what the filters of these queues' subscriptions exclude.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -47,13 +48,16 @@ impl Subscriptions {
             return;
         };
         let interval = tuning::chosen("paused_skip_ms", PAUSED_SKIP_MS);
+        // The first request goes at once. Until the queue has had one, its scans keep excluded records too (PROTOCOL Q20).
         loop {
-            sleep(Duration::from_millis(interval as u64)).await;
+            let mut pause = Duration::from_millis(interval as u64);
             // The backlog would tell an owner who has lost access which records match.
             let is_permitted = self.check_permitted(of).is_ok();
             if is_permitted && let Err(error) = route.skip_excluded(&self.queues).await {
                 tracing::debug!(subscription = %of.name, %error, "cannot skip excluded records");
+                pause = pause.min(RETRY_PAUSE);
             }
+            sleep(pause).await;
         }
     }
 

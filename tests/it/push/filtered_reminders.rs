@@ -1,17 +1,18 @@
 //! Subscriptions with a filter and `latest_per_key`: an excluded record costs nothing, unless it cancels.
 
+use std::time::Duration;
+
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::cluster::runner_of;
 use super::filters::queue_writes;
 use super::{bodies, path};
-use crate::support::Node;
 use crate::support::caller::{Caller, Reply};
 use crate::support::cluster::{Cluster, all_in_sync, replicated};
 use crate::support::kafka_transactional::Transactional;
 use crate::support::receiver::{Receiver, status};
-use crate::support::wait_until;
+use crate::support::{Node, wait_for_within, wait_until};
 
 const LATER: &str = "1h";
 
@@ -153,6 +154,34 @@ async fn a_paused_subscription_cancels_by_offset_and_one_without_its_filter_gets
         .success();
     caller.append("t", [record("b", "second", "0s")]).await;
     assert_eq!(bodies(&receiver.wait("/s", 2).await), ["first", "second"]);
+}
+
+#[tokio::test]
+async fn a_subscription_that_gets_its_filter_while_paused_keeps_no_excluded_record() {
+    let (node, receiver) = (Node::start().await, Receiver::start(|_| status(200)));
+    let caller = Caller::anonymous(&node);
+    caller.create("t", json!({"partitions": 1})).await;
+    let settings = json!({"topics": ["t"], "latest_per_key": true});
+    caller.subscribe("s", &receiver, settings).await.success();
+    caller.append("t", [record("a", "first", "0s")]).await;
+    caller.drained("s").await;
+    caller.act_on("s", "pause").await.success();
+    let before = queue_writes(&node).await;
+    let filter = json!({"filter": {"header": "tenant:a"}});
+    caller.put(&path("s"), filter).await.success();
+    // The limit is shorter than the interval at which a paused subscription skips records.
+    let limit = Duration::from_secs(20);
+    wait_for_within(limit, "the queue's note of the filter", || async {
+        (before < queue_writes(&node).await).then_some(())
+    })
+    .await;
+    let records = ["b", "a", "c"].map(|tenant| record(tenant, tenant, LATER));
+    caller.append("t", records).await;
+    // A listing scans the new records.
+    let delayed = format!("{}/delayed", path("s"));
+    caller.get(&delayed).await.success();
+    caller.act_on("s", "resume").await.success();
+    has_pending(&caller, "s", 1).await;
 }
 
 #[tokio::test]
