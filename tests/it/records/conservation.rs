@@ -17,13 +17,27 @@ fn run_complete(seeds: &[&str]) {
     run(&[&["--shrink", "60", "--complete", "--seeds"], seeds].concat());
 }
 
+/// One seed has an object store and encryption, and the other a small disk.
 #[test]
+fn random_operations_on_one_node_lose_nothing() {
+    run(&["--shrink", "60", "--seeds", "349", "22"]);
+}
+
+/// This seed begins as a mirror.
+#[test]
+fn random_operations_on_three_nodes_lose_nothing() {
+    run(&["--shrink", "60", "--seeds", "604"]);
+}
+
+#[test]
+#[ignore = "soak: takes a quarter of an hour"]
 fn random_operations_on_one_node_reach_every_rare_path_and_lose_nothing() {
     run_complete(&["161", "237", "349", "415", "22"]);
 }
 
 #[test]
-fn random_operations_on_three_nodes_lose_nothing() {
+#[ignore = "soak: takes twenty minutes"]
+fn random_operations_on_three_nodes_reach_every_operation_and_lose_nothing() {
     run_complete(&["604", "1868", "12"]);
 }
 
