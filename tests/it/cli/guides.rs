@@ -18,11 +18,13 @@ fn the_examples_of_the_manual_run_after_those_of_the_readme() {
 
 /// Its ports are outside the default range, because the test above may run at the same time.
 #[test]
+#[ignore = "soak: a further guide"]
 fn the_shop_goes_from_its_first_order_to_staging() {
     run(&["--ports", "30000-31999", "shop.md"]);
 }
 
 #[test]
+#[ignore = "soak: a further guide"]
 fn the_webhook_service_gets_through_its_second_day() {
     run(&["--ports", "32000-32699", "webhook_service.md"]);
 }

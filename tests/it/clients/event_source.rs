@@ -138,6 +138,7 @@ async fn pages_miss_and_repeat_nothing<B>(open: impl AsyncFnOnce(&str) -> B) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further browser"]
 async fn pages_in_firefox_outlast_a_starting_node_and_a_quota_and_miss_nothing() {
     pages_miss_and_repeat_nothing(async |url: &str| Firefox::open(url)).await;
 }

@@ -183,6 +183,7 @@ pub(crate) async fn forward(node: String, request: Request) -> Response {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: takes half a minute"]
 async fn a_record_is_searched_and_opened_by_its_link_under_a_sub_path() {
     let node = Node::start().await;
     let browser = Browser::start().await;

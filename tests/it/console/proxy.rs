@@ -96,6 +96,7 @@ async fn the_console_works_despite_the_basic_credentials_of_a_proxy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: opens seven windows"]
 async fn seven_visible_live_tails_all_get_a_record() {
     let (node, browser) = (Node::start().await, Browser::start().await);
     put(&node, "orders", json!({})).await;

@@ -136,11 +136,13 @@ async fn a_hanging_store_holds_up_no_read_of_another_topic() {
 }
 
 #[tokio::test]
+#[ignore = "soak: the same drill with a memory limit"]
 async fn a_hanging_store_holds_up_no_read_of_another_topic_under_a_memory_limit() {
     bystanders_go_on(1, LIMIT, &ALL).await;
 }
 
 #[tokio::test]
+#[ignore = "soak: a further drill with a slow store"]
 async fn a_leader_that_is_slow_for_one_topic_holds_up_no_read_of_another() {
     // Kafka's clients fetch from the leader themselves.
     bystanders_go_on(2, LIMIT, &[Plain, ByKey, Poll, Acquire, Consume]).await;

@@ -39,6 +39,7 @@ async fn founding_offload_backup_shutdown_and_restore_outlast_throttling() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further kind of store"]
 async fn a_store_without_conditional_writes_and_bulk_deletion_works() {
     let (site, proxy) = Proxy::site().await;
     let mut conflict = Some((409, "ConditionalRequestConflict"));

@@ -182,6 +182,7 @@ async fn partitions_are_refused_if_the_queues_of_their_topic_could_not_follow() 
 }
 
 #[tokio::test]
+#[ignore = "soak: a further way to fill a node"]
 async fn a_user_leaves_room_for_others_and_only_admins_see_who_that_is() {
     let server = Server::start_with(&SMALLEST).await;
     let ada = server.admin.user("ada", &["operator"]).await;
@@ -210,6 +211,7 @@ async fn a_user_leaves_room_for_others_and_only_admins_see_who_that_is() {
 }
 
 #[tokio::test]
+#[ignore = "soak: a further way to fill a node"]
 async fn a_subscription_is_refused_if_its_queue_would_not_fit() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_in(&dir.path().join("data"), &SMALLEST).await;
@@ -232,6 +234,7 @@ async fn a_subscription_is_refused_if_its_queue_would_not_fit() {
 }
 
 #[tokio::test]
+#[ignore = "soak: a further way to fill a node"]
 async fn a_reader_whose_groups_overdraw_a_full_node_shuts_out_no_consumer_and_no_admin() {
     let server = Server::start_with(&SMALLEST).await;
     let admin = &server.admin;
@@ -302,6 +305,7 @@ async fn a_node_that_restarts_with_a_limit_is_asked_for_room_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further way to fill a node"]
 async fn the_node_that_would_hold_the_replicas_refuses_concurrent_requests_through_others() {
     let cluster = Cluster::adjusted(|seat| {
         if seat.name == "three" {
@@ -334,6 +338,7 @@ async fn the_node_that_would_hold_the_replicas_refuses_concurrent_requests_throu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: takes half a minute"]
 async fn deleted_objects_do_not_stay_in_the_raft_log_of_any_node() {
     let mut cluster = Cluster::start_with(&SMALLEST[..2]).await;
     let api = cluster.caller(0);

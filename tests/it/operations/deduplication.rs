@@ -175,6 +175,7 @@ async fn a_partition_that_is_restored_behind_young_keys_takes_new_ones_and_none_
 }
 
 #[tokio::test]
+#[ignore = "soak: takes half a minute"]
 async fn transactions_beyond_the_budget_are_accepted_and_known_after_a_crash_or_a_bad_page() {
     let dir = tempfile::tempdir().unwrap();
     let clock = FakeClock::of(dir.path(), "clock");

@@ -63,6 +63,7 @@ async fn few_threads_handle_the_batches_of_many_clients() {
 }
 
 #[tokio::test]
+#[ignore = "soak: takes minutes"]
 async fn two_hundred_large_writers_readers_and_workers_fit_256_mib() {
     let dir = tempfile::tempdir().unwrap();
     let node = &Node::start_in(

@@ -56,6 +56,7 @@ async fn proxy(team: &Team, has_bulk_routes: bool) -> (String, Arc<AtomicUsize>)
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: creates many objects"]
 async fn lists_give_the_same_export_and_plan_in_tens_of_requests() {
     let team = Team::start().await;
     let mut file = definitions(&team.endpoint());

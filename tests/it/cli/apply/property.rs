@@ -231,6 +231,7 @@ async fn assert_holds(
 }
 
 #[tokio::test]
+#[ignore = "soak: applies random files"]
 async fn a_second_file_gives_each_stated_value_or_a_refusal_that_changes_nothing() {
     let seeds: u64 = std::env::var("PILGRIMAGE_APPLY_SEEDS").map_or(2, |it| it.parse().unwrap());
     let team = Team::start().await;

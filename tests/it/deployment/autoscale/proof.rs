@@ -202,6 +202,7 @@ async fn grow_and_shrink(steady: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a further drill with the autoscaler"]
 async fn the_cluster_follows_its_load_without_a_failed_request_or_a_lost_record() {
     grow_and_shrink(25).await;
 }

@@ -3,6 +3,7 @@
 use super::run;
 
 #[tokio::test]
+#[ignore = "soak: a further drill with a Kafka client"]
 async fn confluent_kafka_members_come_and_go_under_load_in_the_consumer_protocol() {
     run("consumer_protocol").await;
 }

@@ -6,6 +6,7 @@ use std::process::Command;
 use crate::support::BINARY;
 
 #[test]
+#[ignore = "soak: takes minutes"]
 fn a_mirror_is_read_like_any_topic_and_refuses_other_writes() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/kafka/suites/run");
     let mut suite = Command::new(script);

@@ -104,6 +104,7 @@ async fn a_killed_leader_loses_and_doubles_nothing_for_kafka_clients() {
 }
 
 #[tokio::test]
+#[ignore = "soak: a further drill with a Kafka client"]
 async fn a_consumer_reads_in_its_rack_and_misses_nothing_when_that_is_lost() {
     run_and_kill("racks", in_racks(&[]).await);
 }

@@ -85,6 +85,7 @@ async fn workers_finish_a_backlog_that_has_filled_the_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: the conservation test has the same step"]
 async fn trimmed_results_leave_the_log_of_their_coordinator() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_on_small_disk(dir.path(), "64m").await;
