@@ -35,14 +35,20 @@ async fn on_small_disks() -> Cluster {
     Cluster::seated(dir, seats).await
 }
 
-/// Takes all the room there is, but for `left` bytes.
+/// Takes room until only `left` bytes are free, and never more for a moment: a node that finds no room gives up the
+/// ballast of its metadata, which would add to what is left.
 fn fill(storage: &Path, left: u64) {
-    let mut filler = File::create(storage.join("filler")).unwrap();
-    for block in [vec![0; 64 * 1024], vec![0; 4096]] {
-        while filler.write_all(&block).is_ok() {}
-    }
-    let taken = filler.metadata().unwrap().len();
-    filler.set_len(taken.saturating_sub(left)).unwrap();
+    let path = storage.join("filler");
+    let mut filler = File::options()
+        .create(true)
+        .append(true)
+        .open(path)
+        .unwrap();
+    let free = || {
+        let disk = rustix::fs::statvfs(storage).unwrap();
+        disk.f_bavail * disk.f_frsize
+    };
+    while left < free() && filler.write_all(&[0; 4096]).is_ok() {}
 }
 
 #[test]
@@ -125,10 +131,11 @@ fn jobs_are_finished_through_a_full_node_and_on_nearly_full_ones() {
         finish_in_each_way(&apis[2], jobs.next().unwrap()).await;
         std::fs::remove_file(storage(2).join("filler")).unwrap();
 
-        (0..NODES).for_each(|node| fill(&storage(node), 7 << 20));
         for (api, jobs) in apis.iter().zip(jobs) {
             let unrelated = json!({"records": {"receipts": [{"value": 1}]}});
             wait_until("new work to be refused", || async {
+                // This is just below the reserve, so take again whatever a node has freed.
+                (0..NODES).for_each(|node| fill(&storage(node), 7 << 20));
                 api.caller
                     .post("/v1/transactions", unrelated.clone())
                     .await
