@@ -1,7 +1,7 @@
 //! The least that a durable write costs on axum and tokio: append the body to one file, share the flush, respond.
 //!
-//! `compare.py` and `counts.py` start it like a node. This builds it and prints its path:
-//! `cargo bench --no-run -p pilgrimage-cli --bench floor`.
+//! `compare.py` and `counts.py` start it like a node. This builds it as `target/release/floor`:
+//! `cargo build --release --workspace --bin floor`.
 
 use std::io::{self, Write};
 use std::sync::mpsc;

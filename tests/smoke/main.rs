@@ -34,3 +34,11 @@ mod trace;
 #[path = "../it/support/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "the system tests use the rest")]
 mod support;
+
+/// The root of the repository.
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+/// The path of the binary under test.
+pub fn binary() -> &'static str {
+    env!("CARGO_BIN_EXE_pilgrimage")
+}

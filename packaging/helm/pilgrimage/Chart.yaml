@@ -2,4 +2,4 @@ apiVersion: v2
 name: pilgrimage
 description: An HTTP-first, replicated message log that scales its own StatefulSet
 type: application
-version: 0.9.0
+version: 0.10.0

@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::BINARY;
+use crate::ROOT;
+use crate::support::binary;
 
 fn run(arguments: &[&str]) {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/guides/run");
-    let status = Command::new(script).arg(BINARY).args(arguments).status();
+    let script = Path::new(ROOT).join("tests/guides/run");
+    let status = Command::new(script).arg(binary()).args(arguments).status();
     assert!(status.unwrap().success());
 }
 

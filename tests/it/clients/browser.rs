@@ -15,16 +15,17 @@ use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
+use crate::ROOT;
 use crate::support::api::Api;
 use crate::support::caller::Caller;
 use crate::support::cluster::Cluster;
 use crate::support::webdriver::Browser;
-use crate::support::{ANY_PORT, BINARY};
+use crate::support::{ANY_PORT, binary};
 
 const PARTITIONS: u64 = 3;
 
 fn repository() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+    ROOT.into()
 }
 
 /// Compiles the TypeScript client into `dir`.
@@ -200,7 +201,7 @@ impl Drop for Example {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_examples_reply_survives_a_reload_and_reaches_no_other_visitor() {
-    let bin = Path::new(BINARY).parent().unwrap().display();
+    let bin = Path::new(binary()).parent().unwrap().display();
     let mut python = Command::new("python3");
     python.arg(repository().join("examples/live_page/serve.py"));
     python.env("PATH", format!("{bin}:{}", std::env::var("PATH").unwrap()));

@@ -8,6 +8,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
+use crate::ROOT;
 use crate::support::Node;
 use crate::support::shell::{self, Ran};
 
@@ -158,5 +159,5 @@ impl Package {
 }
 
 fn checkout() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+    Path::new(ROOT)
 }

@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::support::BINARY;
+use crate::ROOT;
+use crate::support::binary;
 
 /// Runs Python in the folder of an example, with the packages that it pins.
 pub(super) fn run_python(example: &str, arguments: &[&str]) {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = Path::new(ROOT);
     let example = root.join("examples").join(example);
     let installed = Command::new(root.join(".ci/install-tools"))
         .arg(&example)
@@ -19,7 +20,7 @@ pub(super) fn run_python(example: &str, arguments: &[&str]) {
     let status = Command::new(Path::new(tools.trim()).join("venv/bin/python"))
         .args(arguments)
         .current_dir(&example)
-        .env("PILGRIMAGE_BINARY", BINARY)
+        .env("PILGRIMAGE_BINARY", binary())
         .env("PYTHONPATH", root.join("sdk/python/src"))
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .env("no_proxy", "*")

@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::process::Command;
 
+use crate::ROOT;
 use crate::support::Node;
 
 #[tokio::test]
 async fn sources_store_once_what_the_providers_libraries_sign() {
     let node = Node::start().await;
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/providers/run");
+    let script = Path::new(ROOT).join("tests/providers/run");
     let status = Command::new(script).arg(node.url()).status();
     assert!(status.unwrap().success());
 }

@@ -3,10 +3,17 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::BINARY;
+use crate::ROOT;
+use crate::support::binary;
 
 #[test]
 fn the_python_wheel_passes_its_tests() {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sdk/python/tests/run");
-    assert!(Command::new(script).arg(BINARY).status().unwrap().success());
+    let script = Path::new(ROOT).join("sdk/python/tests/run");
+    assert!(
+        Command::new(script)
+            .arg(binary())
+            .status()
+            .unwrap()
+            .success()
+    );
 }

@@ -4,12 +4,13 @@ use std::path::Path;
 use std::process::Command;
 
 use super::jobs_example::run_python;
-use crate::support::BINARY;
+use crate::ROOT;
+use crate::support::binary;
 
 fn run(script: &str, arguments: &[&str]) {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = Path::new(ROOT);
     let mut command = Command::new(root.join(script));
-    let status = command.arg(BINARY).args(arguments).status();
+    let status = command.arg(binary()).args(arguments).status();
     assert!(status.unwrap().success());
 }
 

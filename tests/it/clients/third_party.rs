@@ -4,8 +4,9 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use crate::ROOT;
 use crate::support::shell::Shell;
-use crate::support::{BINARY, Node, wait_for};
+use crate::support::{Node, binary, wait_for};
 
 #[tokio::test]
 async fn promtool_finds_no_problem_in_the_metrics() {
@@ -44,7 +45,7 @@ async fn promtool_finds_no_problem_in_the_metrics() {
 
 #[test]
 fn the_shipped_alert_rules_notice_faults_but_not_a_restart() {
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/alerts.yaml");
+    let tests = Path::new(ROOT).join("tests/alerts.yaml");
     let status = Command::new("promtool")
         .args(["test", "rules"])
         .arg(tests)
@@ -57,7 +58,7 @@ fn the_shipped_alert_rules_notice_faults_but_not_a_restart() {
 #[ignore = "soak: takes 20 s, and a minute more to install the generators"]
 async fn generated_clients_produce_read_poll_and_acquire() {
     let node = Node::start().await;
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/generated_clients/run");
+    let script = Path::new(ROOT).join("tests/generated_clients/run");
     let status = Command::new(script).arg(node.url()).status().unwrap();
     assert!(status.success());
 }
@@ -65,6 +66,12 @@ async fn generated_clients_produce_read_poll_and_acquire() {
 #[test]
 #[ignore = "soak: takes minutes"]
 fn schemathesis_finds_no_response_that_differs_from_the_document() {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/schemathesis/run");
-    assert!(Command::new(script).arg(BINARY).status().unwrap().success());
+    let script = Path::new(ROOT).join("tests/schemathesis/run");
+    assert!(
+        Command::new(script)
+            .arg(binary())
+            .status()
+            .unwrap()
+            .success()
+    );
 }

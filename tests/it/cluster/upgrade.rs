@@ -15,7 +15,7 @@ use crate::support::jobs::{
     Endings, JOBS, QUEUE, RESULTS, all_stored, complete, done, id_of, numbered, record, running,
     sorted, stored, take, untimed,
 };
-use crate::support::{BINARY, command, eventually, require, wait_until};
+use crate::support::{binary, command, eventually, require, wait_until};
 
 /// The levels of the previous release and of this version.
 const PREVIOUS_LEVEL: u32 = 9;
@@ -214,7 +214,7 @@ async fn committed(cluster: &Cluster, node: usize) -> u64 {
 #[ignore = "soak: needs a build of the previous release"]
 async fn a_cluster_rolls_forward_and_back_and_is_finalized() {
     let old = std::env::var_os("PILGRIMAGE_PREVIOUS_BINARY").expect("run .ci/soak");
-    let (old, new) = (PathBuf::from(old), PathBuf::from(BINARY));
+    let (old, new) = (PathBuf::from(old), PathBuf::from(binary()));
     let dir = tempfile::tempdir().unwrap();
     let key = dir.path().join("master.key");
     assert!(

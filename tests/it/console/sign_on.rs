@@ -15,7 +15,7 @@ use crate::support::webdriver::{Browser, tools};
 
 const SCRIPT: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
-    "/../tests/it/support/console_tools/provider.mjs"
+    "/support/console_tools/provider.mjs"
 );
 const FAILURE: &str = ".login [role=alert] p";
 

@@ -54,7 +54,7 @@ fn an_unwritable_volume_gets_an_error_with_the_ids_and_the_remedy() {
     // The other user may not reach the build directory.
     let binary = dir.path().join("pilgrimage");
     let copied = Command::new("install")
-        .arg(env!("CARGO_BIN_EXE_pilgrimage"))
+        .arg(crate::support::binary())
         .arg(&binary)
         .status();
     assert!(copied.unwrap().success());

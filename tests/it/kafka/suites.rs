@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::BINARY;
+use crate::ROOT;
+use crate::support::binary;
 
 fn run(arguments: &[&str]) {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/kafka/suites/run");
+    let script = Path::new(ROOT).join("tests/kafka/suites/run");
     let mut suite = Command::new(script);
-    suite.args(arguments).env("PILGRIMAGE_BIN", BINARY);
+    suite.args(arguments).env("PILGRIMAGE_BIN", binary());
     assert!(suite.status().unwrap().success());
 }
 
@@ -172,7 +173,9 @@ fn no_open_record_is_committed_after_an_unclean_election() {
 #[test]
 #[ignore = "soak: installs OpenTofu and the Kafka provider"]
 fn terraforms_provider_replaces_nothing_and_shows_no_drift() {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/terraform/kafka/run");
-    let status = Command::new(script).env("PILGRIMAGE_BIN", BINARY).status();
+    let script = Path::new(ROOT).join("tests/terraform/kafka/run");
+    let status = Command::new(script)
+        .env("PILGRIMAGE_BIN", binary())
+        .status();
     assert!(status.unwrap().success());
 }

@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::ROOT;
 use crate::support::{eventually, http, require};
 
 pub const ACCESS_KEY: &str = "testkey";
@@ -92,7 +93,7 @@ impl Drop for Minio {
 
 /// The path of MinIO, which is installed on first use.
 fn program() -> String {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.ci/install-minio");
+    let script = Path::new(ROOT).join(".ci/install-minio");
     let output = Command::new(script).stderr(Stdio::inherit()).output();
     let output = output.unwrap();
     assert!(output.status.success(), ".ci/install-minio failed");

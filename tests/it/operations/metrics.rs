@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use reqwest::Method;
 use serde_json::{Value, json};
 
+use crate::ROOT;
 use crate::support::api::{Api, list};
 use crate::support::cluster::Cluster;
 use crate::support::receiver::{Receiver, status};
@@ -127,11 +128,7 @@ async fn a_queue_reports_its_outcomes_workers_and_times_with_the_labels_of_the_m
     .await;
 
     // The recorder takes its labels from the code that counts, and not from the declarations.
-    let manual = std::fs::read_to_string(concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../src/docs/metrics.md"
-    ))
-    .unwrap();
+    let manual = std::fs::read_to_string(format!("{ROOT}/src/docs/metrics.md")).unwrap();
     for series in all.keys().filter(|it| !it.contains("_bucket{")) {
         let (name, labels) = series.split_once('{').unwrap_or((series, ""));
         let name = name.trim_end_matches("_sum").trim_end_matches("_count");

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::support::{BINARY, Node, wait_until};
+use crate::support::{Node, binary, wait_until};
 
 async fn post(node: &Node, path: &str, body: Value) -> Value {
     let request = crate::support::http().post(format!("{}{path}", node.url()));
@@ -71,7 +71,7 @@ async fn groups_work_after_further_brokers_were_started_and_stopped() {
 async fn idle_connections_leave_the_log_its_file_descriptors() {
     let dir = tempfile::tempdir().unwrap();
     let mut limited = Command::new("sh");
-    limited.args(["-c", r#"ulimit -n 256 && exec "$0" start "$@""#, BINARY]);
+    limited.args(["-c", r#"ulimit -n 256 && exec "$0" start "$@""#, binary()]);
     limited.env("PILGRIMAGE_STATE_DIR", dir.path().join("state"));
     let node = Node::start_as(limited, &dir.path().join("data"), "127.0.0.1:0").await;
     put_topic(&node, json!({"segment_bytes": 4096})).await;

@@ -10,6 +10,7 @@ use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
 use pilgrimage::types::{TopicName, TopicPatch};
 use rustix::process::Signal;
 
+use crate::ROOT;
 use crate::support::{Node, command, own_port, wait_until};
 
 /// Every record of a topic as JSON, as a reader gets them.
@@ -111,7 +112,7 @@ impl Drop for Running {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_compose_files_nodes_form_a_healthy_cluster_that_answers_for_its_own_names_only() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = Path::new(ROOT);
     let compose = std::fs::read_to_string(root.join("docker-compose.yml")).unwrap();
     let docker = std::fs::read_to_string(root.join("Dockerfile")).unwrap();
     let published: Vec<&str> = compose

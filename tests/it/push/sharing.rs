@@ -10,12 +10,12 @@ use serde_json::json;
 use super::{bodies, numbered, path};
 use crate::support::caller::Caller;
 use crate::support::receiver::{Receiver, status};
-use crate::support::{BINARY, Node, wait_until};
+use crate::support::{Node, binary, wait_until};
 
 /// A node that may open 512 files, which leaves it no connections to lend.
 pub(super) async fn start_with_few_descriptors(dir: &Path, flags: &[&str]) -> Node {
     let mut limited = Command::new("sh");
-    limited.args(["-c", r#"ulimit -n 512 && exec "$0" start "$@""#, BINARY]);
+    limited.args(["-c", r#"ulimit -n 512 && exec "$0" start "$@""#, binary()]);
     limited.args(flags);
     limited.env("PILGRIMAGE_STATE_DIR", dir.join("state"));
     Node::start_as(limited, &dir.join("data"), "127.0.0.1:0").await

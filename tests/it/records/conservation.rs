@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::BINARY;
+use crate::ROOT;
+use crate::support::binary;
 
 fn run(arguments: &[&str]) {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/conservation/run");
+    let script = Path::new(ROOT).join("tests/conservation/run");
     let mut test = Command::new(script);
-    test.args(arguments).env("PILGRIMAGE_BIN", BINARY);
+    test.args(arguments).env("PILGRIMAGE_BIN", binary());
     assert!(test.status().unwrap().success());
 }
 

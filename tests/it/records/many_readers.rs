@@ -12,7 +12,7 @@ use crate::support::caller::{Caller, Reply, Stream};
 use crate::support::cluster::Cluster;
 use crate::support::kafka_transactional::Transactional;
 use crate::support::server::{ADMIN_PASSWORD, Server};
-use crate::support::{BINARY, Node, eventually, require};
+use crate::support::{Node, binary, eventually, require};
 
 const RECORDS: &str = "/v1/topics/t/records";
 
@@ -146,7 +146,7 @@ async fn neither_one_token_nor_all_of_them_take_the_connections_of_others() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new("sh");
     let script = r#"ulimit -n 256 && exec "$0" start --auth "$@""#;
-    command.args(["-c", script, BINARY]);
+    command.args(["-c", script, binary()]);
     command.env("PILGRIMAGE_STATE_DIR", dir.path().join("state"));
     command.env("PILGRIMAGE_ADMIN_PASSWORD", ADMIN_PASSWORD);
     let node = &Node::start_as(command, &dir.path().join("data"), "127.0.0.1:0").await;

@@ -8,13 +8,14 @@ use pilgrimage::api::v1::{
 };
 use pilgrimage::client::Credentials;
 
+use crate::ROOT;
 use crate::support::{Node, command};
 
 const ADMIN_PASSWORD: &str = "admin's password";
 const PASSWORD: &str = "ada's password";
 
 fn run(client: &str, node: &Node, login: &[&str]) {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/registry_clients/run");
+    let script = Path::new(ROOT).join("tests/registry_clients/run");
     let mut script = Command::new(script);
     let status = script.arg(client).arg(node.url()).args(login).status();
     assert!(status.unwrap().success());

@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::BINARY;
+use crate::ROOT;
+use crate::support::binary;
 
 fn run(arguments: &[&str]) {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/sqs/run");
+    let script = Path::new(ROOT).join("tests/sqs/run");
     let mut suite = Command::new(script);
-    suite.args(arguments).env("PILGRIMAGE_BIN", BINARY);
+    suite.args(arguments).env("PILGRIMAGE_BIN", binary());
     assert!(suite.status().unwrap().success());
 }
 

@@ -29,11 +29,9 @@ use std::time::{Duration, Instant};
 use pilgrimage::client::Client;
 use rustix::process::{Pid, Signal, kill_process};
 
+pub use crate::binary;
 pub use addresses::{own_address, own_port};
 pub use rng::Rng;
-
-/// The binary under test.
-pub const BINARY: &str = env!("CARGO_BIN_EXE_pilgrimage");
 
 /// How long a condition may take before the test fails: generous, since machines are shared.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -104,7 +102,7 @@ impl Node {
             "sh",
             size,
         ]);
-        node.arg(&storage).arg(BINARY).arg("start");
+        node.arg(&storage).arg(binary()).arg("start");
         Self::start_as(node, &storage, ANY_PORT).await
     }
 
@@ -255,7 +253,7 @@ impl Drop for Node {
 
 /// The binary, with its state kept inside `dir`. Its nodes tolerate a busy machine, and use [`INTERVAL`].
 pub fn command(dir: &Path) -> Command {
-    isolated(Command::new(BINARY), dir)
+    isolated(Command::new(binary()), dir)
 }
 
 /// Gives `command`, which runs the binary in the end, the environment of a test.

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use super::api::Api;
 use super::{Node, command, wait_until};
 
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures");
+use crate::ROOT;
 
 /// The fields of a record in those releases. Later releases may return more.
 const RECORD_FIELDS: [&str; 7] = [
@@ -35,7 +35,7 @@ pub async fn single_node_opens(archive: &str) {
 pub fn extract(archive: &str, part: &str) -> (TempDir, Value) {
     let dir = tempfile::tempdir().unwrap();
     let expected = format!("{part}.json");
-    let file = std::fs::File::open(format!("{FIXTURES}/{archive}.tar.gz")).unwrap();
+    let file = std::fs::File::open(format!("{ROOT}/tests/fixtures/{archive}.tar.gz")).unwrap();
     let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(file));
     for mut entry in archive.entries().unwrap().map(Result::unwrap) {
         let path = entry.path().unwrap();

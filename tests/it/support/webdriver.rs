@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::ROOT;
+
 /// How long the browser may take to show what a test waits for.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// The member under which WebDriver puts the id of an element.
@@ -30,7 +32,7 @@ const WITNESS: &str = r#"
 
 /// The directory with the npm packages of `console_tools/`, which are installed on first use.
 pub(crate) fn tools() -> PathBuf {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = Path::new(ROOT);
     let mut install = Command::new(root.join(".ci/install-tools"));
     let output = install
         .arg(root.join("tests/it/support/console_tools"))

@@ -8,6 +8,7 @@ use reqwest::{Certificate, Method, RequestBuilder};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::ROOT;
 use crate::support::shell::{self, Ran};
 use crate::support::{own_port, wait_until};
 
@@ -54,9 +55,7 @@ pub struct ControlPlane {
 }
 
 pub fn packaging(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../packaging")
-        .join(path)
+    Path::new(ROOT).join("packaging").join(path)
 }
 
 fn tools() -> PathBuf {

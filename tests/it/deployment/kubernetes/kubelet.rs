@@ -16,7 +16,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use super::control_plane::{ControlPlane, NAMESPACE, Process};
-use crate::support::BINARY;
+use crate::support::binary;
 use crate::support::shell::Ran;
 
 /// Ordinals that have an address.
@@ -139,7 +139,7 @@ async fn start(plane: &ControlPlane, pod: &Value, ordinal: u8) -> Container {
     let command_of = |container: &Value| {
         let mut words = items(&container["command"]).iter().map(&localise);
         let mut command = Command::new(words.next().unwrap());
-        let bin = Path::new(BINARY).parent().unwrap().display();
+        let bin = Path::new(binary()).parent().unwrap().display();
         command
             .args(words)
             .env_clear()

@@ -10,16 +10,17 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use super::wire::racks::in_racks;
+use crate::ROOT;
 use crate::support::cluster::{Cluster, NAMES};
 use crate::support::shell::{self, Shell};
-use crate::support::{BINARY, Node};
+use crate::support::{Node, binary};
 
 pub(crate) const LISTENER: &[&str] = &["--kafka-listen", "127.0.0.1:0"];
 const ADMIN_PASSWORD: &str = "admin's password";
 
 fn script(name: &str, node: &Node) -> Command {
-    let mut script = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/kafka/run"));
-    script.arg(name).arg(node.url()).env("BINARY", BINARY);
+    let mut script = Command::new(Path::new(ROOT).join("tests/kafka/run"));
+    script.arg(name).arg(node.url()).env("BINARY", binary());
     script.env_remove("CA_FILE").env_remove("ADMIN_PASSWORD");
     script
 }

@@ -12,7 +12,7 @@ use super::reserve_peers;
 use crate::support::api::Api;
 use crate::support::released::{assert_partitions, assert_records, extract, list, opens_whole};
 use crate::support::{
-    ANY_PORT, BINARY, Node, eventually, http, isolated, own_address, require, wait_until,
+    ANY_PORT, Node, binary, eventually, http, isolated, own_address, require, wait_until,
 };
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
@@ -63,7 +63,7 @@ impl OldCluster {
 
     /// Starts this version, and does not wait for it.
     fn spawn(&self, name: &str) -> Node {
-        let node = self.command(BINARY, name);
+        let node = self.command(binary(), name);
         Node::spawn(node, &self.storage(name), &own_address())
     }
 
@@ -129,7 +129,7 @@ async fn a_majority_does_not_raise_the_level_and_no_kill_spoils_the_raise() {
     .await;
     nodes.iter_mut().for_each(Node::kill);
 
-    let mut nodes = join_all(NAMES.map(|name| cluster.start(BINARY, name))).await;
+    let mut nodes = join_all(NAMES.map(|name| cluster.start(binary(), name))).await;
     for node in &nodes {
         assert_eq!(level(node).await, json!(9));
     }
@@ -152,7 +152,7 @@ async fn a_cluster_is_raised_without_a_node_that_the_operator_calls_lost() {
     reports(&second, 503, "--finalize-without n3").await;
     second.kill();
 
-    let mut flagged = cluster.command(BINARY, "n2");
+    let mut flagged = cluster.command(binary(), "n2");
     flagged.args(["--finalize-without", "n3"]);
     let second = Node::start_as(flagged, &cluster.storage("n2"), ANY_PORT).await;
     for node in [&first, &second, &new] {
@@ -161,7 +161,7 @@ async fn a_cluster_is_raised_without_a_node_that_the_operator_calls_lost() {
     }
 
     // It was not lost after all, and learns the level from the others.
-    let third = cluster.start(BINARY, "n3").await;
+    let third = cluster.start(binary(), "n3").await;
     assert_eq!(level(&third).await, json!(9));
     let api = Api::of(&third);
     api.wait_in_sync(3).await;
@@ -176,7 +176,7 @@ async fn a_roll_from_before_0_8_0_stops_at_its_first_node_and_can_be_undone() {
     let mut nodes = join_all(NAMES.map(|name| cluster.start(&old, name))).await;
     Api::of(&nodes[0]).wait_in_sync(3).await;
 
-    let refused = cluster.command(BINARY, "n4");
+    let refused = cluster.command(binary(), "n4");
     let mut refused = Node::spawn(refused, &cluster.storage("n4"), &own_address());
     assert!(!refused.wait_end().success());
 
@@ -207,7 +207,7 @@ async fn the_first_new_node_finalizes_a_cluster_of_0_8_0_to_level_9() {
     let old = std::env::var("PILGRIMAGE_PREVIOUS_BINARY").expect("run .ci/soak");
     let cluster = OldCluster::extract("store-173f570").await;
     let mut nodes = join_all(NAMES.map(|name| cluster.start(&old, name))).await;
-    for binary in [BINARY, &old] {
+    for binary in [binary(), &old] {
         Api::of(&nodes[1]).wait_in_sync(3).await;
         assert!(nodes[0].terminate().success());
         nodes[0] = cluster.start(binary, "n1").await;

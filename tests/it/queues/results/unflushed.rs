@@ -9,7 +9,7 @@ use std::process::Command;
 
 use rand::RngExt;
 
-use crate::support::{ANY_PORT, BINARY, Node, command, wait_for};
+use crate::support::{ANY_PORT, Node, binary, command, wait_for};
 
 /// A node whose writes and flushes are traced.
 pub struct Traced {
@@ -34,7 +34,7 @@ impl Traced {
             .args(["-D", "-f", "-y", "-s0", "--seccomp-bpf", "-o"])
             .arg(&trace);
         strace.args(["-e", "trace=pwritev,fdatasync,fsync"]);
-        strace.args(["-e", "inject=fdatasync:delay_enter=5ms", BINARY, "start"]);
+        strace.args(["-e", "inject=fdatasync:delay_enter=5ms", binary(), "start"]);
         let node = Node::start_as(strace, &dir.join("data"), ANY_PORT).await;
         Self { node, trace }
     }

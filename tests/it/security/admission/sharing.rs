@@ -21,7 +21,7 @@ use crate::queues::jobs::submit;
 use crate::support::caller::{Caller, Reply};
 use crate::support::kafka::{Message, batch, text};
 use crate::support::server::{ADMIN_PASSWORD, Server};
-use crate::support::{BINARY, Node};
+use crate::support::{Node, binary};
 
 const LIMIT: u64 = 192 << 20;
 
@@ -54,7 +54,7 @@ fn reconnected(user: &Caller, node: &Node) -> Caller {
 async fn start_with_few_files(dir: &TempDir) -> (Node, Caller) {
     let mut command = Command::new("sh");
     let script = r#"ulimit -n 256 && exec "$0" start --auth --kafka-listen 0 "$@""#;
-    command.args(["-c", script, BINARY]);
+    command.args(["-c", script, binary()]);
     command.env("PILGRIMAGE_STATE_DIR", dir.path().join("state"));
     command.env("PILGRIMAGE_ADMIN_PASSWORD", ADMIN_PASSWORD);
     let node = Node::start_as(command, &dir.path().join("data"), "127.0.0.1:0").await;

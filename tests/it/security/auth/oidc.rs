@@ -16,10 +16,7 @@ use crate::support::caller::{Caller, acl_rule};
 use crate::support::server::Server;
 use crate::support::wait_until;
 
-const RUN: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../tests/it/security/auth/provider/run"
-);
+const RUN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/security/auth/provider/run");
 pub const AUDIENCE: &str = "pilgrimage-tests";
 
 /// The provider's process. Killed when dropped.

@@ -4,8 +4,9 @@ use std::future::ready;
 use std::path::Path;
 use std::process::Command;
 
+use crate::ROOT;
 use crate::support::tls_site::{Process, Site};
-use crate::support::{BINARY, own_port, wait_until};
+use crate::support::{binary, own_port, wait_until};
 
 const PASSWORD: &str = "compose-password";
 
@@ -21,11 +22,11 @@ fn block<'a>(yaml: &'a str, head: &str) -> Vec<(&'a str, &'a str)> {
 
 #[tokio::test]
 async fn the_override_runs_three_nodes_with_authentication_and_tls() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = Path::new(ROOT);
     let files = ["docker-compose.yml", "packaging/docker-compose.secure.yml"]
         .map(|name| std::fs::read_to_string(root.join(name)).unwrap());
     let site = Site::empty();
-    let (bin, path) = (Path::new(BINARY).parent().unwrap(), std::env::var("PATH"));
+    let (bin, path) = (Path::new(binary()).parent().unwrap(), std::env::var("PATH"));
     let path = format!("{}:{}", bin.display(), path.unwrap());
     for (yaml, service) in files.iter().zip(["  secret:", "  certificates:"]) {
         let service = block(yaml, service);

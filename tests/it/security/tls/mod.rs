@@ -13,7 +13,7 @@ use std::process::Command;
 use pilgrimage_cluster::ClusterSecret;
 
 use crate::support::tls_site::{Process, Site, TLS};
-use crate::support::{BINARY, own_port, wait_until};
+use crate::support::{binary, own_port, wait_until};
 
 /// curl's exit code for a certificate that it does not trust.
 const UNTRUSTED: i32 = 60;
@@ -125,7 +125,7 @@ async fn connections_without_a_handshake_keep_no_client_out() {
     let mut start = Command::new("sh");
     let script = format!("ulimit -n 256 && exec \"$0\" start --listen 0 {TLS}");
     start
-        .args(["-c", &script, BINARY])
+        .args(["-c", &script, binary()])
         .current_dir(site.path(""))
         .env("PILGRIMAGE_STATE_DIR", site.path("state"));
     let node = Process::spawn(&mut start).ready().await;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use pilgrimage::types::RoundTrip;
 
 use super::NAMES;
-use crate::support::BINARY;
 use crate::support::addresses::own_subnet;
+use crate::support::binary;
 use crate::support::server::ADMIN_PASSWORD;
 
 const CLIENTS: u16 = 8080;
@@ -33,7 +33,7 @@ impl Seat {
             name: name.to_owned(),
             host,
             storage: dir.join(name),
-            binary: BINARY.into(),
+            binary: binary().into(),
             before: Vec::new(),
             flags: Vec::new(),
             environment: Vec::new(),

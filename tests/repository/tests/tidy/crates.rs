@@ -88,6 +88,8 @@ fn violations(page: &str, packages: &[Package]) -> Vec<String> {
     let mut order = documented_order(page);
     // These tests must run without building the library.
     order.extend(["model", "repository"].map(|name| (name, BTreeSet::new())));
+    let product = BTreeSet::from_iter(order.keys().copied());
+    order.extend(["benches", "system-tests"].map(|name| (name, product.clone())));
     let mut found = Vec::new();
     for package in packages {
         let name = short(&package.name);
@@ -159,9 +161,9 @@ fn the_client_needs_no_sqlite_raft_or_schema_compiler() {
 
 /// `cargo publish --workspace` skips a member with `publish = false`.
 #[test]
-fn every_package_outside_the_tests_is_published() {
+fn every_package_outside_the_tests_and_benchmarks_is_published() {
     for package in packages() {
-        let is_test = package.folder.starts_with("tests/");
+        let is_test = package.folder.starts_with("tests/") || package.folder == "benches/";
         assert_eq!(package.published, !is_test, "{}", package.name);
     }
 }

@@ -433,7 +433,6 @@ fn a_queue_stays_fair_beside_others_that_have_filled_the_budget() {
 }
 
 #[test]
-#[ignore = "gate: takes over ten seconds"]
 fn other_keys_go_on_when_the_retries_of_one_have_filled_the_queue() {
     for covers_tracked in [false, true] {
         shrink([("queue_messages", 100), ("queue_overdraft", 40)]);

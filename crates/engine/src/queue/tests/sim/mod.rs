@@ -134,7 +134,6 @@ pub(super) fn number(name: &str) -> Option<u64> {
 }
 
 #[test]
-#[ignore = "gate: takes over ten seconds"]
 fn every_message_is_accepted_or_dead_whatever_happens() {
     if let Some(seed) = number("PILGRIMAGE_SIM_SEED") {
         let outcome = run(seed, None);
@@ -161,7 +160,6 @@ fn every_message_is_accepted_or_dead_whatever_happens() {
 }
 
 #[test]
-#[ignore = "gate: takes over ten seconds"]
 fn a_fair_queue_with_full_tables_keeps_its_turns_and_limits() {
     run_all(World::crowded, 200, &FAIR_PATHS);
 }
@@ -172,7 +170,6 @@ fn a_message_that_is_parked_before_its_key_is_learnt_keeps_to_that_key_s_rate() 
 }
 
 #[test]
-#[ignore = "gate: takes over ten seconds"]
 fn a_job_is_cancelled_or_accepted_and_a_snooze_costs_no_delivery() {
     run_all(World::with_jobs, 100, &JOB_PATHS);
 }

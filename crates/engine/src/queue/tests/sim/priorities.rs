@@ -203,7 +203,6 @@ impl Levels {
 }
 
 #[test]
-#[ignore = "gate: takes over ten seconds"]
 fn priorities_are_strict_within_the_limits_whichever_of_them_floods() {
     let all = 0..number("PILGRIMAGE_SIM_RUNS").unwrap_or(25);
     let (mut overtaken, mut failures) = (0, Vec::new());

@@ -1,10 +1,9 @@
 //! What `.ci/run` installs, on imitated machines. No real package manager is on their `PATH`.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::fs;
 use std::process::{Command, Output};
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+use crate::ROOT;
 
 /// An arm64 machine that lacks only MinIO. Its `.ci/test` prints the version of Node.js that it finds.
 const MACHINE: &str = r#"

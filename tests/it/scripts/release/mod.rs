@@ -1,7 +1,5 @@
 //! The version rule of `.ci/release`, on throw-away repositories with made-up histories.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-#[path = "release/workflow.rs"]
 mod workflow;
 
 use std::fs;
@@ -10,7 +8,7 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+use crate::ROOT;
 
 const CHANGELOG: &str = "# Changelog\n\n## [Unreleased]\n\n### Added\n\n- Written by hand.\n\n## [0.1.0] - 2026-01-01\n\n- First.\n";
 
