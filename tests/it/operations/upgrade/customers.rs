@@ -31,8 +31,14 @@ async fn the_sources_fair_queues_and_key_index_of_05eac2e_continue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn the_sources_fair_queues_and_key_index_of_738ea33_continue() {
     continues("customers-738ea33").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sources_fair_queues_and_key_index_of_79beef0_continue() {
+    continues("customers-79beef0").await;
 }
 
 async fn continues(archive: &str) {

@@ -28,8 +28,14 @@ async fn the_jobs_queue_limits_and_event_ids_of_05eac2e_continue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn the_jobs_queue_limits_and_event_ids_of_738ea33_continue() {
     continues("jobs-738ea33").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_jobs_queue_limits_and_event_ids_of_79beef0_continue() {
+    continues("jobs-79beef0").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

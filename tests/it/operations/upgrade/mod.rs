@@ -11,6 +11,7 @@ mod raise;
 mod reminders;
 mod retention;
 mod secured;
+mod tasks;
 mod tiered;
 pub mod unfinalized;
 mod webhooks;
@@ -116,8 +117,20 @@ async fn a_cluster_opens_what_05eac2e_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
+async fn a_single_node_opens_what_738ea33_stored() {
+    single_node_opens("store-738ea33").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_cluster_opens_what_738ea33_stored() {
     cluster_opens("store-738ea33").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_opens_what_79beef0_stored() {
+    cluster_opens("store-79beef0").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,7 +15,16 @@ const END: u64 = 306;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_mirrors_retried_jobs_and_uncopied_results_of_738ea33_continue() {
-    let (dir, mut expected) = extract("moved-738ea33", "moved");
+    continues("moved-738ea33").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_mirrors_retried_jobs_and_uncopied_results_of_79beef0_continue() {
+    continues("moved-79beef0").await;
+}
+
+async fn continues(archive: &str) {
+    let (dir, mut expected) = extract(archive, "moved");
     // The result can only come from the outbox.
     let results = text(&expected["topics"]["exports.results"]["id"]);
     assert!(!dir.path().join("moved/topics").join(results).exists());

@@ -46,8 +46,14 @@ async fn kafka_transactions_and_sqs_queues_of_05eac2e_continue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn kafka_transactions_and_sqs_queues_of_738ea33_continue() {
     continues("protocols-738ea33").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_transactions_and_sqs_queues_of_79beef0_continue() {
+    continues("protocols-79beef0").await;
 }
 
 async fn continues(archive: &str) {

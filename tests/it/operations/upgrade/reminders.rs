@@ -32,8 +32,14 @@ async fn the_parked_reminders_of_05eac2e_can_be_replaced_and_cancelled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn the_parked_reminders_of_738ea33_can_be_replaced_and_cancelled() {
     replaces_and_cancels("reminders-738ea33").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_parked_reminders_of_79beef0_can_be_replaced_and_cancelled() {
+    replaces_and_cancels("reminders-79beef0").await;
 }
 
 async fn replaces_and_cancels(archive: &str) {

@@ -57,8 +57,14 @@ async fn a_secured_node_opens_what_05eac2e_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_secured_node_opens_what_738ea33_stored() {
     secured_node_opens("secured-738ea33").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secured_node_opens_what_79beef0_stored() {
+    secured_node_opens("secured-79beef0").await;
 }
 
 async fn secured_node_opens(archive: &str) {

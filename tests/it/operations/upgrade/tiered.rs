@@ -117,18 +117,36 @@ async fn a_node_is_restored_from_the_backup_of_05eac2e() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_node_opens_the_disk_and_the_bucket_of_738ea33() {
     opens_disk_and_bucket("tiered-738ea33").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_node_is_restored_from_the_bucket_of_738ea33() {
     restores_bucket("tiered-738ea33").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn a_node_is_restored_from_the_backup_of_738ea33() {
     restores_backup("tiered-738ea33").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_opens_the_disk_and_the_bucket_of_79beef0() {
+    opens_disk_and_bucket("tiered-79beef0").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_restored_from_the_bucket_of_79beef0() {
+    restores_bucket("tiered-79beef0").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_restored_from_the_backup_of_79beef0() {
+    restores_backup("tiered-79beef0").await;
 }
 
 async fn opens_disk_and_bucket(archive: &str) {

@@ -32,8 +32,14 @@ async fn the_attempts_retries_and_earlier_filters_of_05eac2e_continue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: a release between the oldest and the newest"]
 async fn the_attempts_retries_and_earlier_filters_of_738ea33_continue() {
     continues("webhooks-738ea33").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_attempts_retries_and_earlier_filters_of_79beef0_continue() {
+    continues("webhooks-79beef0").await;
 }
 
 async fn continues(archive: &str) {
