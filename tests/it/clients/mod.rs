@@ -5,6 +5,7 @@ mod downstream;
 mod event_source;
 mod firefox;
 mod jobs_example;
+pub(crate) mod listed;
 mod providers;
 mod python;
 mod shared_requests;

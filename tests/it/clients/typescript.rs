@@ -1,19 +1,57 @@
-//! The TypeScript client works with real nodes. Its tests are in sdk/typescript/tests.
+//! The TypeScript client's tarball works with real nodes. Each test runs a file of sdk/typescript/tests.
 
 use std::path::Path;
 use std::process::Command;
 
+use super::listed::{assert_listed, file_stems, one_test_each};
 use crate::ROOT;
 use crate::support::binary;
 
+fn run(name: &str) {
+    let mut script = Command::new(Path::new(ROOT).join("sdk/typescript/tests/run"));
+    script.arg(binary()).arg(name);
+    assert!(script.status().unwrap().success());
+}
+
+one_test_each! {
+    run:
+    bundles,
+    caches,
+    cluster,
+    command,
+    commonjs,
+    compression,
+    connections,
+    consumers,
+    http,
+    isolation,
+    job_failures,
+    job_flows,
+    job_history,
+    job_monitoring,
+    job_results,
+    jobs,
+    live,
+    messages,
+    processes,
+    producer,
+    raw_values,
+    readme,
+    records,
+    schedules,
+    shared_jobs,
+    shared_writes,
+    standby,
+    task_behaviours,
+    task_declarations,
+    task_flows,
+    task_workers,
+    webhooks,
+    workerd,
+    workers,
+}
+
 #[test]
-fn the_packed_typescript_client_passes_its_tests() {
-    let script = Path::new(ROOT).join("sdk/typescript/tests/run");
-    assert!(
-        Command::new(script)
-            .arg(binary())
-            .status()
-            .unwrap()
-            .success()
-    );
+fn every_file_has_a_test() {
+    assert_listed(LISTED, &file_stems("sdk/typescript/tests", "", ".test.mjs"));
 }

@@ -6,11 +6,14 @@ use std::process::Command;
 use crate::ROOT;
 use crate::support::binary;
 
+fn script(arguments: &[&str]) -> Command {
+    let mut script = Command::new(Path::new(ROOT).join("tests/kafka/suites/run"));
+    script.args(arguments).env("PILGRIMAGE_BIN", binary());
+    script
+}
+
 fn run(arguments: &[&str]) {
-    let script = Path::new(ROOT).join("tests/kafka/suites/run");
-    let mut suite = Command::new(script);
-    suite.args(arguments).env("PILGRIMAGE_BIN", binary());
-    assert!(suite.status().unwrap().success());
+    assert!(script(arguments).status().unwrap().success());
 }
 
 #[test]
@@ -124,9 +127,29 @@ fn a_mirror_logs_in_as_java_does_and_exports_no_more_rights_than_kafka_gives() {
     run(&["mirror_logins"]);
 }
 
-#[test]
-fn transactions_work_with_the_java_client() {
-    run(&["transactions", "java"]);
+mod java_transactions {
+    use crate::clients::listed::{assert_listed, one_test_each, printed_list};
+
+    fn run(case: &str) {
+        super::run(&["transactions", &format!("java.{case}")]);
+    }
+
+    one_test_each! {
+        run:
+        commits_and_aborts_records_and_offsets,
+        is_fenced_by_its_successor,
+        is_fenced_by_its_timeout,
+        commits_offsets_in_the_consumer_protocol,
+        resumes_a_commit_in_another_process,
+        administers_transactions,
+        reads_past_markers_and_aborted_records,
+    }
+
+    #[test]
+    fn every_case_has_a_test() {
+        let cases = printed_list(super::script(&["transactions"]), "java.");
+        assert_listed(LISTED, &cases);
+    }
 }
 
 #[test]
@@ -165,9 +188,25 @@ fn random_transactions_show_no_anomaly_through_kills_and_pauses() {
     run(&["anomalies"]);
 }
 
-#[test]
-fn no_open_record_is_committed_after_an_unclean_election() {
-    run(&["lost_coordinators"]);
+/// No open record is committed after an unclean election.
+mod lost_coordinators {
+    use crate::clients::listed::{assert_listed, one_test_each, printed_list};
+
+    fn run(case: &str) {
+        super::run(&["lost_coordinators", case]);
+    }
+
+    one_test_each! {
+        run:
+        a_successor_commits_only_its_own_records,
+        a_transaction_that_lost_records_does_not_commit,
+    }
+
+    #[test]
+    fn every_case_has_a_test() {
+        let cases = printed_list(super::script(&["lost_coordinators"]), "");
+        assert_listed(LISTED, &cases);
+    }
 }
 
 #[test]

@@ -18,10 +18,14 @@ fn run_complete(seeds: &[&str]) {
     run(&[&["--shrink", "60", "--complete", "--seeds"], seeds].concat());
 }
 
-/// One seed has an object store and encryption, and the other a small disk.
 #[test]
-fn random_operations_on_one_node_lose_nothing() {
-    run(&["--shrink", "60", "--seeds", "349", "22"]);
+fn random_operations_with_an_object_store_and_encryption_lose_nothing() {
+    run(&["--shrink", "60", "--seeds", "349"]);
+}
+
+#[test]
+fn random_operations_on_a_small_disk_lose_nothing() {
+    run(&["--shrink", "60", "--seeds", "22"]);
 }
 
 /// This seed begins as a mirror.

@@ -6,16 +6,19 @@ use std::process::Command;
 use crate::ROOT;
 use crate::support::binary;
 
+fn script(arguments: &[&str]) -> Command {
+    let mut script = Command::new(Path::new(ROOT).join("tests/sqs/run"));
+    script.args(arguments).env("PILGRIMAGE_BIN", binary());
+    script
+}
+
 fn run(arguments: &[&str]) {
-    let script = Path::new(ROOT).join("tests/sqs/run");
-    let mut suite = Command::new(script);
-    suite.args(arguments).env("PILGRIMAGE_BIN", binary());
-    assert!(suite.status().unwrap().success());
+    assert!(script(arguments).status().unwrap().success());
 }
 
 #[test]
 fn boto3_makes_every_call_to_a_default_node() {
-    run(&["calls", "one_node", "an_encrypting_node"]);
+    run(&["calls", "one_node"]);
 }
 
 #[test]
@@ -24,31 +27,74 @@ fn boto3_makes_every_call_through_any_node() {
 }
 
 #[test]
-fn sqs_messages_are_shared_records_that_survive_kills() {
-    run(&["storage"]);
+fn an_encrypting_node_reports_its_queues_as_encrypted() {
+    run(&["calls", "an_encrypting_node"]);
 }
 
-#[test]
-fn sqs_dead_letters_go_back_once() {
-    run(&[
-        "dead_letters",
-        "one_node",
-        "tasks_need_rights_on_both_queues",
-    ]);
+mod storage {
+    use crate::clients::listed::{assert_listed, one_test_each, printed_list};
+
+    fn run(case: &str) {
+        super::run(&["storage", case]);
+    }
+
+    one_test_each! {
+        run:
+        curl_and_kafka_share_the_log,
+        existing_topics_and_queues_are_served,
+        a_redriven_dead_letter_is_delivered_again,
+        state_survives_kills_and_ages_with_the_clock,
+        a_new_leader_keeps_order_and_drops_duplicates,
+    }
+
+    #[test]
+    fn every_case_has_a_test() {
+        let cases = printed_list(super::script(&["storage"]), "");
+        assert_listed(LISTED, &cases);
+    }
 }
 
-#[test]
-fn sqs_move_tasks_lose_and_double_nothing_through_kills() {
-    run(&[
-        "dead_letters",
-        "a_node_is_killed",
-        "a_coordinator_is_killed",
-    ]);
+mod dead_letters {
+    use crate::clients::listed::{assert_listed, one_test_each, printed_list};
+
+    fn run(case: &str) {
+        super::run(&["dead_letters", case]);
+    }
+
+    one_test_each! {
+        run:
+        one_node,
+        tasks_need_rights_on_both_queues,
+        a_node_is_killed,
+        a_coordinator_is_killed,
+    }
+
+    #[test]
+    fn every_case_has_a_test() {
+        let cases = printed_list(super::script(&["dead_letters"]), "");
+        assert_listed(LISTED, &cases);
+    }
 }
 
-#[test]
-fn sqs_calls_need_a_valid_signature_and_rights() {
-    run(&["signatures"]);
+mod signatures {
+    use crate::clients::listed::{assert_listed, one_test_each, printed_list};
+
+    fn run(case: &str) {
+        super::run(&["signatures", case]);
+    }
+
+    one_test_each! {
+        run:
+        only_an_intact_and_recent_signature_is_accepted,
+        calls_need_the_rights_that_the_manual_lists,
+        a_key_works_on_every_node_until_it_is_revoked_or_expires,
+    }
+
+    #[test]
+    fn every_case_has_a_test() {
+        let cases = printed_list(super::script(&["signatures"]), "");
+        assert_listed(LISTED, &cases);
+    }
 }
 
 #[test]

@@ -316,9 +316,15 @@ def numbered(start: int, end: int) -> list[str]:
 
 
 def main(*functions: Callable[[], None], **named: Callable[[], None]) -> None:
-    """Runs the cases that the command line names, or all, each in a directory of its own. Either part selects a case `a.b`."""
+    """Runs the cases that the command line names, or all, each in a directory of its own. Either part selects a case `a.b`.
+
+    `--list` only prints their names.
+    """
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     cases = {function.__name__: function for function in functions} | named
+    if sys.argv[1:] == ["--list"]:
+        print(*cases, sep="\n")
+        return
     chosen = {word: [name for name in cases if word in (name, *name.split("."))] for word in sys.argv[1:] or cases}
     if unknown := [word for word, names in chosen.items() if not names]:
         sys.exit(f"unknown: {', '.join(unknown)}. The cases are: {', '.join(cases)}")
