@@ -79,8 +79,6 @@ async fn other_records_under_a_used_key_and_bad_input_store_nothing() {
     shell.pipe(line, late_mistake).failed(1, "line 20001");
     let many = shell.pipe(line, "1\n".repeat(100_001));
     many.failed(1, "up to 100000 records");
-    let large = format!("\"{}\"\n", "x".repeat(1_000_000)).repeat(34);
-    shell.pipe(line, large).failed(1, "MiB of JSON");
     assert_eq!(
         shell.pipe(&format!("{line} -o json"), "").json()["records"],
         0

@@ -58,15 +58,7 @@ async fn one_bad_line_is_named_and_nothing_is_written() {
         .ok();
     let large = json!({"topic": "mails", "value": "x".repeat(2_000)}).to_string();
     for (bad, code, why) in [
-        (
-            r#"{"topic":"mails","value":"#,
-            1,
-            "the line is not a record",
-        ),
         (r#"{"value":1}"#, 1, "the record has no topic"),
-        (r#"{"topic":7,"value":1}"#, 1, "topic must be a string"),
-        (r#"{"topic":"a/b","value":1}"#, 1, "a/b"),
-        (r#"{"topic":"mails"}"#, 1, "exactly one of value"),
         (
             r#"{"topic":"mails","value":1,"partition":9}"#,
             3,
@@ -78,9 +70,6 @@ async fn one_bad_line_is_named_and_nothing_is_written() {
         ran.failed(code, "error: line 4: ");
         ran.failed(code, why);
     }
-    let many = "{\"topic\":\"mails\",\"value\":1}\n".repeat(100_001);
-    let ran = shell.pipe("transaction publish", many);
-    ran.failed(1, "line 100001: the input must fit into one request");
     assert_eq!([shell.values("orders"), shell.values("mails")], ["", ""]);
 }
 

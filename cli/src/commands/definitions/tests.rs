@@ -327,6 +327,22 @@ fn a_schedule_keeps_what_the_file_omits_and_its_value_as_written() {
 }
 
 #[test]
+fn a_mistake_in_the_text_is_named_with_its_line() {
+    for (third_line, says) in [
+        ("  a: {partitons: 2}", "did you mean partitions?"),
+        ("  a: {retention_ms: soon}", "is not a duration"),
+        ("  a: b: c", "not valid YAML"),
+        ("  first: {}", "first is given twice"),
+        ("users: {u: {password: in-the-file}}", "is a secret"),
+    ] {
+        let text = format!("topics:\r\n  first: {{}}\r\n{third_line}\r\n");
+        let mistakes = file::read(&FORMAT, "f", &text).err().unwrap_or_default();
+        let is_named = |it: &Mistake| it.line == 3 && it.why.contains(says);
+        assert!(mistakes.iter().any(is_named), "{third_line}: {mistakes:?}");
+    }
+}
+
+#[test]
 fn aliases_cannot_exhaust_memory() {
     let mut text = String::from("a0: &a0 [x, x, x, x, x, x, x, x]\n");
     for level in 1..20 {

@@ -29,3 +29,26 @@ impl RequestSize {
         ))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::value::to_raw_value;
+
+    use super::*;
+
+    #[test]
+    fn the_first_record_beyond_a_limit_is_refused_with_that_limit() {
+        for (length, fitting, limit) in [
+            (1, 100_000, "100000 records"),
+            (1_000_000, 33, "32.0 MiB of JSON"),
+        ] {
+            let record = to_raw_value(&"x".repeat(length)).unwrap();
+            let mut size = RequestSize::default();
+            for _ in 0..fitting {
+                size.add(&record).unwrap();
+            }
+            let why = format!("the input must fit into one request, which holds up to {limit}");
+            assert_eq!(size.add(&record), Err(why));
+        }
+    }
+}

@@ -151,3 +151,43 @@ pub(crate) async fn run(args: PublishArgs, client: Client, output: Output) -> Re
         Vec::from_iter(texts).join("\n")
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::failure::Exit;
+
+    fn assert_refused(text: &'static str, size: &mut RequestSize, why: &str) {
+        let item = Item {
+            line: 4,
+            bytes: text.into(),
+        };
+        let Failure { exit, message, .. } = Request::default().add(&item, size).unwrap_err();
+        assert_eq!(exit, Exit::Failed, "{text}");
+        assert!(message.starts_with("line 4: "), "{message}");
+        assert!(message.contains(why), "{message}");
+    }
+
+    #[test]
+    fn a_line_that_is_no_record_of_a_topic_is_named() {
+        for (text, why) in [
+            (r#"{"topic":"mails","value":"#, "the line is not a record"),
+            (r#"{"value":1}"#, "the record has no topic"),
+            (r#"{"topic":7,"value":1}"#, "topic must be a string"),
+            (r#"{"topic":"a/b","value":1}"#, "a/b"),
+            (r#"{"topic":"mails"}"#, "exactly one of value"),
+        ] {
+            assert_refused(text, &mut RequestSize::default(), why);
+        }
+    }
+
+    #[test]
+    fn the_first_line_that_does_not_fit_into_the_request_is_named() {
+        let mut size = RequestSize::default();
+        for _ in 0..100_000 {
+            size.add(RawValue::NULL).unwrap();
+        }
+        let text = r#"{"topic":"mails","value":1}"#;
+        assert_refused(text, &mut size, "the input must fit into one request");
+    }
+}

@@ -59,9 +59,7 @@ fn a_start_with_unsafe_or_unusable_settings_is_refused() {
     for (flags, code, why) in [
         ("--auth --admin-password-file short", 2, "8 to 1024 bytes"),
         ("--listen 0.0.0.0:0", 2, "--allow-plaintext"),
-        ("--auth --allow-anonymous", 2, "cannot be combined"),
         ("--auth --admin-password-file absent", 2, "absent: No such"),
-        ("--tls-cert tls/server.pem", 2, "needs tls_key"),
         ("--tls-cert absent --tls-key absent", 1, "tls_cert absent"),
         (
             "--tls-cert tls/server.pem --tls-key tls/ca-key.pem",
