@@ -181,7 +181,17 @@ macro_rules! carried {
     };
 }
 
-carried!(
+/// Gives this crate's list to [`carried!`], and to the test of the requests' bytes.
+macro_rules! carried_and_pinned {
+    ($($request:ty $(=> $growth:expr)?),* $(,)?) => {
+        carried!($($request $(=> $growth)?),*);
+
+        #[cfg(test)]
+        const CODECS: &[pins::Codec] = &[$(pins::Codec::of::<$request>()),*];
+    };
+}
+
+carried_and_pinned!(
     PollGroup => PollGroup::growth,
     Commit => Commit::growth,
     Leave,
@@ -295,5 +305,7 @@ carried!(
     kafka_transactions::requests::Verify,
 );
 
+#[cfg(test)]
+mod pins;
 #[cfg(test)]
 mod tests;
