@@ -269,6 +269,11 @@ pub(super) fn migrations() -> Migrator {
             "level 10",
             include_str!("../migrations/0012_level_10.sql"),
         ),
+        (
+            13,
+            "level 11",
+            include_str!("../migrations/0013_level_11.sql"),
+        ),
     ];
     Migrator::with_migrations(
         files

@@ -27,7 +27,7 @@ pub struct Levels {
 
 impl Levels {
     /// Those of this binary.
-    pub const OWN: Self = Self { min: 2, max: 10 };
+    pub const OWN: Self = Self { min: 2, max: 11 };
 
     /// # Errors
     /// Why a node with these levels cannot be in a cluster at `level`.
@@ -102,7 +102,8 @@ pub(super) fn schema_at(level: u32) -> i64 {
         7 => 9,
         8 => 10,
         9 => 11,
-        10.. => 12,
+        10 => 12,
+        11.. => 13,
     }
 }
 
@@ -113,8 +114,8 @@ mod tests {
     #[test]
     fn a_refusal_names_both_levels() {
         assert_eq!(
-            [2, 3, 4, 5, 6, 7, 8, 9, 10].map(|level| Levels::OWN.check(level)),
-            [const { Ok(()) }; 9]
+            [2, 3, 4, 5, 6, 7, 8, 9, 10, 11].map(|level| Levels::OWN.check(level)),
+            [const { Ok(()) }; 10]
         );
         let too_old = Levels::default().check(3).unwrap_err();
         assert!(too_old.contains("at level 3") && too_old.contains("up to level 2"));

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use pilgrimage::types::{Code, TopicName};
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::network::others;
@@ -18,8 +19,11 @@ use crate::support::jobs::{
 use crate::support::{binary, command, eventually, require, wait_until};
 
 /// The levels of the previous release and of this version.
-const PREVIOUS_LEVEL: u32 = 9;
-const LEVEL: u32 = 10;
+const PREVIOUS_LEVEL: u32 = 10;
+const LEVEL: u32 = 11;
+
+/// The queue of the jobs that have a priority, a unique name, a snooze or children.
+const FLOWS: &str = "/v1/queues/flows";
 
 /// Restarts a node with `binary`, while the others take writes and run jobs.
 async fn restart(
@@ -34,6 +38,7 @@ async fn restart(
     let apis = Vec::from_iter(others(node).map(|other| api(cluster, other)));
     // The node hands out a job before its restart, and takes its result afterwards.
     let held = running(&api(cluster, node), 1).await;
+    let flows = begin_flows(&api(cluster, node)).await;
     let restarting = async {
         producers.progress().await;
         assert!(cluster.terminate(node).await.success());
@@ -46,6 +51,7 @@ async fn restart(
     store_results(&api(cluster, node), &held).await;
     finished.extend(held);
     assert_jobs(cluster, finished).await;
+    finish_flows(&apis[0], &api(cluster, node), &flows).await;
     producers.finish(sent).await;
 
     // Metadata that either version writes reaches the other.
@@ -136,6 +142,65 @@ async fn assert_jobs(cluster: &Cluster, finished: &[Value]) {
             assert_eq!(untimed(found), done(job)["job"]);
         }
     }
+}
+
+/// Leaves a snoozed job, a parent's children, a replaced job and one with a priority in [`FLOWS`].
+/// Returns the id of each submitted job, and the result to which it must lead.
+async fn begin_flows(api: &Api) -> Vec<(String, &'static str)> {
+    let submit = async |query: &str, job: Value| {
+        let (path, body) = (format!("{FLOWS}/jobs{query}"), json!({"jobs": [job]}));
+        let key = uuid::Uuid::new_v4().to_string();
+        let submitted = api.outcome(Method::POST, &path, &body, &key).await.ok();
+        submitted["ids"][0].as_str().unwrap().to_owned()
+    };
+    let snoozed = submit("", json!({"value": "snoozed"})).await;
+    let snooze = json!({"snooze": [{"token": take_flow(api).await["token"], "delay": "1s"}]});
+
+    let parent = submit("", json!({"value": "parent"})).await;
+    let spawn = json!({
+        "token": take_flow(api).await["token"],
+        "children": [{"value": "child"}, {"value": "child"}],
+        "then": {"value": "then"},
+    });
+    let path = format!("{FLOWS}/jobs/{parent}/spawn");
+    api.post(&path, spawn).await;
+    api.post(&format!("{FLOWS}/acknowledge"), snooze).await;
+
+    let unique = |value: &str| json!({"value": value, "headers": {"job-unique": "doc"}});
+    let old = submit("", unique("old")).await;
+    let new = submit("", unique("new")).await;
+    let high = submit("?priority=high", json!({"value": "high"})).await;
+    vec![
+        (snoozed, "snoozed"),
+        (parent, "then"),
+        (old, "new"),
+        (new, "new"),
+        (high, "high"),
+    ]
+}
+
+/// Runs what [`begin_flows`] has left, with each job's value as its result.
+async fn finish_flows(worker: &Api, caller: &Api, flows: &[(String, &str)]) {
+    let unfinished = ["child", "child", "high", "new", "snoozed", "then"];
+    let mut ran = Vec::new();
+    for _ in unfinished {
+        let job = take_flow(worker).await;
+        let path = format!("{FLOWS}/jobs/{}/result", id_of(&job));
+        let result = json!({"token": job["token"], "value": job["value"]});
+        worker.post(&path, result).await;
+        ran.push(job["value"].clone());
+    }
+    assert_eq!(sorted(ran), unfinished);
+    for (id, result) in flows {
+        let path = format!("{FLOWS}/jobs/{id}");
+        caller.shows(&path, "/result", json!(result)).await;
+    }
+}
+
+async fn take_flow(api: &Api) -> Value {
+    let request = json!({"max": 1, "wait": "50s", "lock": "1h"});
+    let acquired = api.post(&format!("{FLOWS}/acquire"), request).await;
+    list(&acquired["messages"]).pop().expect("no job came")
 }
 
 /// Waits until the controller has no leader left to move: each node leads its share of each topic, and of all together.
@@ -248,6 +313,10 @@ async fn a_cluster_rolls_forward_and_back_and_is_finalized() {
     caller.put("/v1/queues/jobs", settings).await.success();
     caller.topic(RESULTS, &[]).await;
     caller.put(QUEUE, json!({})).await.success();
+    caller.put(FLOWS, json!({})).await.success();
+    // This creates the queue's topics before the leaders are balanced.
+    let flows = begin_flows(&api(&cluster, 0)).await;
+    finish_flows(&api(&cluster, 1), &api(&cluster, 2), &flows).await;
     let mut finished = Vec::new();
     cluster.settled(&"__groups".parse().unwrap()).await;
     leaders_balanced(&cluster).await;
@@ -270,12 +339,14 @@ async fn a_cluster_rolls_forward_and_back_and_is_finalized() {
         cluster.clients()[0].cluster_level().await.unwrap().level,
         PREVIOUS_LEVEL
     );
+    let flows = begin_flows(&api(&cluster, 0)).await;
     let finalizing = async {
         let finalized = cluster.clients()[0].finalize_upgrade().await.unwrap();
         assert_eq!(finalized.level, LEVEL);
     };
     let apis = Vec::from_iter((0..NODES).map(|node| api(&cluster, node)));
     finished.extend(run_jobs_during(&apis, finalizing).await);
+    finish_flows(&apis[1], &apis[2], &flows).await;
     producers.finish(&mut sent).await;
     restart(&mut cluster, &topic, 0, &new, &mut sent, &mut finished).await;
     assert_eq!(sent.failures, [""; 0]);

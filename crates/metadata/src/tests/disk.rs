@@ -215,14 +215,14 @@ async fn a_database_of_a_newer_version_is_refused() {
     tamper(
         &place.path(),
         "INSERT INTO _sqlx_migrations (version, description, success, checksum, execution_time) \
-         VALUES (13, 'later', 1, x'00', 0)",
+         VALUES (14, 'later', 1, x'00', 0)",
     )
     .await;
-    let known = 12;
+    let known = 13;
     assert_eq!(
         refusal(&place.path()).await,
         format!(
-            "{} was written by a newer version: it is at schema 13, this version knows up to {known}",
+            "{} was written by a newer version: it is at schema 14, this version knows up to {known}",
             place.path().display()
         )
     );
@@ -507,7 +507,8 @@ fn a_migration_never_changes_once_it_is_there() {
             (9, 1_786_921_630),
             (10, 757_835_523),
             (11, 559_985_876),
-            (12, 3_132_201_936)
+            (12, 3_132_201_936),
+            (13, 3_069_872_135)
         ]
     );
 }

@@ -6,11 +6,11 @@ use crate::support::webdriver::Browser;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {
-    let mut cluster = Unfinalized::start("store-738ea33").await;
+    let mut cluster = Unfinalized::start("store-79beef0").await;
     let url = cluster.nodes[0].url();
     let (_, said) = cluster.run("status");
     assert!(
-        said.contains("9; all nodes support 10: run `pilgrimage cluster finalize`"),
+        said.contains("10; all nodes support 11: run `pilgrimage cluster finalize`"),
         "{said}"
     );
 
@@ -21,21 +21,21 @@ async fn the_level_rises_when_an_operator_finalizes_with_all_nodes_there() {
 
     let browser = Browser::start().await;
     browser.open(&format!("{url}/#/cluster")).await;
-    shows(&browser, "td[data-label=Levels]", &["2 to 10"; 3]).await;
+    shows(&browser, "td[data-label=Levels]", &["2 to 11"; 3]).await;
     browser.click("p button", Some("Finalize upgrade")).await;
-    let loss = "This ends the way back to any version that lacks cluster level 10.";
+    let loss = "This ends the way back to any version that lacks cluster level 11.";
     shows(&browser, "dialog .loss", &[loss]).await;
     browser.click("dialog button[type=submit]", None).await;
     browser
-        .find("p span", Some("The cluster is at level 10."))
+        .find("p span", Some("The cluster is at level 11."))
         .await;
     assert_eq!(browser.troubles().await, [""; 0]);
     for node in &cluster.nodes {
         let level = node.client().cluster_level().await.unwrap();
-        assert_eq!((level.level, level.available), (10, None));
+        assert_eq!((level.level, level.available), (11, None));
     }
     assert_eq!(
         cluster.run("finalize"),
-        (true, "The cluster is at level 10.\n".into())
+        (true, "The cluster is at level 11.\n".into())
     );
 }

@@ -202,9 +202,9 @@ async fn a_roll_from_before_0_8_0_stops_at_its_first_node_and_can_be_undone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: needs a build of the previous release"]
+#[ignore = "soak: needs a build of 0.8.0"]
 async fn the_first_new_node_finalizes_a_cluster_of_0_8_0_to_level_9() {
-    let old = std::env::var("PILGRIMAGE_PREVIOUS_BINARY").expect("run .ci/soak");
+    let old = std::env::var("PILGRIMAGE_LEVEL_9_BINARY").expect("run .ci/soak");
     let cluster = OldCluster::extract("store-173f570").await;
     let mut nodes = join_all(NAMES.map(|name| cluster.start(&old, name))).await;
     for binary in [binary(), &old] {

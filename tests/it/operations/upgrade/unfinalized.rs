@@ -1,4 +1,4 @@
-//! A cluster on the data of a release, which runs at level 9 until it is finalized.
+//! A cluster on the data of a release, which runs at its own level, or at least at 9, until it is finalized.
 
 use futures_util::future::join_all;
 use serde_json::Value;

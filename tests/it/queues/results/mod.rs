@@ -58,7 +58,7 @@ async fn jobs_share_requests_at_level_9_and_go_on_while_it_is_raised() {
     assert_eq!(sorted(told), sorted(jobs[..3].iter().map(done).collect()));
 
     cluster.finalize();
-    worker.shows("/v1/cluster/level", "/level", json!(10)).await;
+    worker.shows("/v1/cluster/level", "/level", json!(11)).await;
     // Half of them are retries of results that level 9 has stored.
     assert_eq!(complete(&worker.caller, &jobs).await, all_stored(6));
     assert_eq!(
