@@ -154,3 +154,33 @@ pub(super) async fn sweep(schedules: &Schedules) {
         let _ = swept.await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde::de::DeserializeOwned;
+
+    use super::*;
+    use pilgrimage_messaging::coordinators::CoordinatorRequest;
+
+    fn assert_pinned<T: Serialize + DeserializeOwned>(path: &str, direction: &str) {
+        let start = format!("{path} {direction} ");
+        let lines = include_str!("level_10.txt").lines();
+        let samples = Vec::from_iter(lines.filter_map(|line| line.strip_prefix(&start)));
+        assert!(!samples.is_empty(), "{start}");
+        for json in samples {
+            let decoded: T = serde_json::from_str(json).unwrap();
+            assert_eq!(serde_json::to_string(&decoded).unwrap(), json);
+        }
+    }
+
+    #[test]
+    fn the_requests_of_schedules_keep_the_bytes_of_level_10() {
+        fn assert_both<Q: CoordinatorRequest>() {
+            assert_pinned::<Q>(Q::PATH, "request");
+            assert_pinned::<Q::Response>(Q::PATH, "response");
+        }
+        assert_both::<ReadProgress>();
+        assert_both::<Advance>();
+        assert_both::<Written>();
+    }
+}

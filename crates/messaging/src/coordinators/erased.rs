@@ -131,3 +131,18 @@ impl<Q: CoordinatorRequest> AnyRequest for Q {
         }))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_envelope_of_a_request_keeps_the_bytes_of_level_10() {
+        let key = r#"{"topic":"00000000-0000-4000-8000-000000000001","partition":2}"#;
+        for creator in ["", r#","creator":"ada""#] {
+            let json = format!(r#"{{"key":{key},"question":3{creator}}}"#);
+            let decoded: ToCoordinator<u8> = serde_json::from_str(&json).unwrap();
+            assert_eq!(serde_json::to_string(&decoded).unwrap(), json);
+        }
+    }
+}

@@ -26,55 +26,17 @@ pub(super) struct Codec {
 
 impl Codec {
     pub(super) const fn of<Q: CoordinatorRequest>() -> Self {
-        Self::new::<Q, Q::Response>(Q::PATH)
-    }
-
-    const fn new<Q, R>(path: &'static str) -> Self
-    where
-        Q: Serialize + DeserializeOwned,
-        R: Serialize + DeserializeOwned,
-    {
         Self {
-            path,
+            path: Q::PATH,
             request: round_trip::<Q>,
-            response: round_trip::<R>,
+            response: round_trip::<Q::Response>,
         }
     }
 }
 
-/// The requests of `pilgrimage-schedules`, which depends on this crate. Only their outermost types are repeated here.
-mod schedules {
-    use serde::{Deserialize, Serialize};
-
-    use super::Codec;
-    use crate::transactions::requests::Decided;
-    use pilgrimage_core::types::{GroupName, Partition};
-    use pilgrimage_engine::group::ScheduleProgress;
-
-    #[derive(Serialize, Deserialize)]
-    struct ReadProgress(GroupName);
-
-    #[derive(Serialize, Deserialize)]
-    struct Advance {
-        group: GroupName,
-        seen: ScheduleProgress,
-        progress: ScheduleProgress,
-        write: Option<(Decided, Partition)>,
-    }
-
-    #[derive(Serialize, Deserialize)]
-    struct Written(u128);
-
-    pub(super) const CODECS: &[Codec] = &[
-        Codec::new::<ReadProgress, (ScheduleProgress, Option<Decided>)>("/schedule/progress"),
-        Codec::new::<Advance, bool>("/schedule/advance"),
-        Codec::new::<Written, ()>("/schedule/written"),
-    ];
-}
-
 /// The path, the direction and the round trip of each message.
 fn served() -> impl Iterator<Item = (&'static str, &'static str, RoundTrip)> {
-    CODECS.iter().chain(schedules::CODECS).flat_map(|codec| {
+    CODECS.iter().flat_map(|codec| {
         [
             (codec.path, "request", codec.request),
             (codec.path, "response", codec.response),
