@@ -1,6 +1,7 @@
 //! A load of `benches/breadth.py` with the Rust client. It prints its CPU seconds.
 //!
 //! Usage: `client FEATURE URL COUNT FILE`
+#![allow(clippy::print_stdout)]
 
 use std::convert::Infallible;
 use std::time::Duration;

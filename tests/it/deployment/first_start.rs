@@ -38,11 +38,7 @@ async fn a_node_warns_of_a_containers_loopback_and_like_bench_of_an_unoptimised_
         log,
         String::from_utf8(bench.output().unwrap().stderr).unwrap(),
     ] {
-        assert_eq!(
-            said.contains("not for measuring"),
-            env!("BUILD_OPT_LEVEL") == "0",
-            "{said}"
-        );
+        assert!(said.contains("not for measuring"), "{said}");
     }
 }
 
