@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use pilgrimage_api::v1::{Compacted, CompactedPartition, CompactionStatus};
 use pilgrimage_cluster::Lane;
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{InvalidSettings, NodeId, Partition, TopicId, TopicName, limits};
 use pilgrimage_node::node::TopicError;
 use pilgrimage_node::node::rpc::{
@@ -185,7 +186,7 @@ impl Compaction {
                 return Some(self.serve_describe_compaction(request).await);
             }
             let response = self.node.peering().ask(leader, &request, &[]);
-            let response = tokio::time::timeout(DESCRIBE_TIMEOUT, response).await;
+            let response = tokio::time::timeout(tuning::deadline(DESCRIBE_TIMEOUT), response).await;
             Some(response.ok()?.ok()?.0)
         });
         let responses = join_all(each).await;

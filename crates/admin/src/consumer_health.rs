@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::Admin;
 use pilgrimage_api::v1::ConsumerHealthList;
 use pilgrimage_core::health::{ConsumerHealth, ConsumerKind, ConsumerWaits, Monitor, QueueMetrics};
-use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tasks::{boxed, wait_while_held};
 use pilgrimage_core::tuning;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_node::node::rpc::ask;
@@ -54,6 +54,7 @@ pub(crate) async fn run(weak: Weak<Admin>) {
         loop {
             sleep((20 * began.elapsed()).clamp(INTERVAL_MIN, INTERVAL)).await;
             let _ = timeout_at(began + tuning::interval(INTERVAL), requested.notified()).await;
+            wait_while_held("health").await;
             began = Instant::now();
             let Some(admin) = weak.upgrade() else { return };
             let (mut samples, subscriptions) =
@@ -128,7 +129,11 @@ impl Admin {
                 requests.push(async move {
                     (
                         peer,
-                        timeout(PEER_TIMEOUT, self.node.peering().ask(peer, request, &[])).await,
+                        timeout(
+                            tuning::deadline(PEER_TIMEOUT),
+                            self.node.peering().ask(peer, request, &[]),
+                        )
+                        .await,
                     )
                 });
             }

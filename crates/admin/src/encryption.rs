@@ -11,6 +11,7 @@ use pilgrimage_api::v1::{
     Encryption, NodeMasterKeys, PartitionEncryption, RewrappedKeys, RotatedKeys, TopicEncryption,
 };
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{NodeId, TopicId, TopicName};
 use pilgrimage_metadata::EncryptionError;
 use pilgrimage_metadata::data_keys::{self, KeyState};
@@ -85,7 +86,7 @@ impl EncryptionKeys {
                 return Some(self.serve_describe_encryption(request).await);
             }
             let response = self.node.peering().ask(leader, &request, &[]);
-            let response = tokio::time::timeout(DESCRIBE_TIMEOUT, response).await;
+            let response = tokio::time::timeout(tuning::deadline(DESCRIBE_TIMEOUT), response).await;
             Some(response.ok()?.ok()?.0)
         });
         let responses = join_all(each).await;

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::Admin;
 use pilgrimage_api::v1::{ClusterHistory, LoadPoint, NodeHistory};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::NodeId;
 use pilgrimage_messaging::consumers::history::{INTERVAL_MS, MAX_POINTS, PEER_TIMEOUT};
 use pilgrimage_node::node::rpc::ask;
@@ -101,7 +102,7 @@ impl Admin {
             return None;
         }
         let request = self.node.peering().ask(node, &ReadHistory {}, &[]);
-        let response = tokio::time::timeout(PEER_TIMEOUT, request).await;
+        let response = tokio::time::timeout(tuning::deadline(PEER_TIMEOUT), request).await;
         Some(response.ok()?.ok()?.0)
     }
 

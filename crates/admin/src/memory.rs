@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Admin;
 use pilgrimage_api::v1::{AccountPart, ClusterMemory, NodeMemory, PartUser};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::memory::Pressure;
 use pilgrimage_messaging::budget::{PartUsage, Unit};
 use pilgrimage_node::node::rpc::ask;
@@ -103,7 +104,7 @@ impl Admin {
                 .status
                 .is_live()
                 .then(|| self.node.peering().ask(node.id, ask, &[]))?;
-            let response = tokio::time::timeout(REQUEST_TIMEOUT, asked).await;
+            let response = tokio::time::timeout(tuning::deadline(REQUEST_TIMEOUT), asked).await;
             Some(response.ok()?.ok()?.0)
         });
         let nodes = join_all(accounts).await.into_iter().flatten().collect();

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use super::{Admin, ClusterError};
 use pilgrimage_core::replication::control::{self, Extent};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{
     BrokerId, Code, NodeId, Offset, Partition, PartitionEpoch, PartitionRecord, TopicId, TopicName,
 };
@@ -140,7 +141,7 @@ impl Admin {
             return self.controller.was_wiped();
         }
         let request = self.node.peering().ask(id, &WasWiped {}, &[]);
-        let response = tokio::time::timeout(WAS_WIPED_TIMEOUT, request).await;
+        let response = tokio::time::timeout(tuning::deadline(WAS_WIPED_TIMEOUT), request).await;
         matches!(response, Ok(Ok((true, _))))
     }
 

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Admin;
 use super::load::Load;
 use super::status::Status;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{NodeId, Offset};
 use pilgrimage_node::node::rpc::{PartitionKey, ask};
 use pilgrimage_node::node::{Held, kept_free};
@@ -191,7 +192,7 @@ impl Admin {
         });
         // A partition whose disk hangs holds up nothing here.
         let all = futures_util::future::join_all(led);
-        tokio::time::timeout(PROGRESS, all)
+        tokio::time::timeout(tuning::deadline(PROGRESS), all)
             .await
             .unwrap_or_default()
     }
@@ -203,7 +204,10 @@ impl Admin {
                 return Some((node, self.report().await));
             }
             let asked = self.node.peering().ask(node, &Report {}, &[]);
-            let (report, _) = tokio::time::timeout(PATIENCE, asked).await.ok()?.ok()?;
+            let (report, _) = tokio::time::timeout(tuning::deadline(PATIENCE), asked)
+                .await
+                .ok()?
+                .ok()?;
             Some((node, report))
         });
         let reports = futures_util::future::join_all(asks).await;
@@ -221,7 +225,7 @@ impl Admin {
             }
             let ask = Progress { keys };
             let asked = self.node.peering().ask(leader, &ask, &[]);
-            match tokio::time::timeout(PATIENCE, asked).await {
+            match tokio::time::timeout(tuning::deadline(PATIENCE), asked).await {
                 Ok(Ok((progress, _))) => progress,
                 _ => Vec::new(),
             }

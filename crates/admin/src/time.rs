@@ -10,6 +10,7 @@ use super::health::time::{self, Expiring};
 use super::{Admin, ClusterError, Finding};
 use pilgrimage_api::v1::{ClusterTime, ExpiringTopic, RetentionHold};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Clock, Timestamp};
 use pilgrimage_metadata::ApplyError;
 use pilgrimage_node::controller::Controller;
@@ -126,7 +127,7 @@ impl Timekeeping<'_> {
         let others: Vec<_> = ids.filter(|id| *id != self.node.id()).collect();
         let responses = others.into_iter().map(|id| async move {
             let response = self.node.peering().ask(id, &request, &[]);
-            let response = tokio::time::timeout(REQUEST_TIMEOUT, response).await;
+            let response = tokio::time::timeout(tuning::deadline(REQUEST_TIMEOUT), response).await;
             Some(response.ok()?.ok()?.0)
         });
         let elsewhere = join_all(responses).await.into_iter().flatten().flatten();

@@ -18,6 +18,7 @@ use super::noise::{self, HandshakeError, NoiseStream};
 use super::peer::{Lane, Link};
 use super::wire::{Body, Hello};
 use super::{Buffers, Refused};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::NodeId;
 
 /// Bytes under way to a node on one connection, and on one stream of it, before it must read.
@@ -102,7 +103,7 @@ impl Dialer {
         lane: Lane,
     ) -> Result<(Connection, Driver), ConnectError> {
         let connecting = TcpStream::connect(address);
-        let tcp = match tokio::time::timeout(CONNECT_PATIENCE, connecting).await {
+        let tcp = match tokio::time::timeout(tuning::deadline(CONNECT_PATIENCE), connecting).await {
             Err(_) => return Err(ConnectError::TimedOut),
             // A reset later on says less: a node that turns a connection away resets it too.
             Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
@@ -132,8 +133,8 @@ impl Dialer {
             .initial_max_send_streams(STREAMS as usize)
             .keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(match lane {
-                Lane::Control => CONTROL_PATIENCE,
-                Lane::Copies | Lane::Bulk | Lane::Waits => BULK_PATIENCE,
+                Lane::Control => tuning::deadline(CONTROL_PATIENCE),
+                Lane::Copies | Lane::Bulk | Lane::Waits => tuning::deadline(BULK_PATIENCE),
             })
             .keep_alive_while_idle(true)
             .handshake(TokioIo::new(stream))

@@ -20,6 +20,7 @@ use super::Refused;
 use super::primitives::Primitives;
 use super::wire::Hello;
 use pilgrimage_core::copy::append;
+use pilgrimage_core::tuning;
 
 const PROTOCOL: &str = "Noise_NNpsk0_25519_AESGCM_SHA256";
 /// Bound into the handshake: a node that speaks another version does not get through it. The
@@ -122,7 +123,7 @@ where
 async fn patiently<T>(
     shake: impl Future<Output = Result<T, HandshakeError>>,
 ) -> Result<T, HandshakeError> {
-    tokio::time::timeout(PATIENCE, shake)
+    tokio::time::timeout(tuning::deadline(PATIENCE), shake)
         .await
         .unwrap_or(Err(HandshakeError::TimedOut))
 }

@@ -32,6 +32,7 @@ use super::wire::{
     full,
 };
 use pilgrimage_core::tasks::Tasks;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Incarnation, NodeId, limits};
 
 /// Connections of nodes at once: four for each, and those of probes.
@@ -198,7 +199,7 @@ impl Door {
             .max_concurrent_streams(STREAMS)
             .max_header_list_size(HEAD_BYTES)
             .keep_alive_interval(KEEP_ALIVE)
-            .keep_alive_timeout(BULK_PATIENCE)
+            .keep_alive_timeout(tuning::deadline(BULK_PATIENCE))
             .serve_connection(TokioIo::new(stream), service);
         let mut connection = std::pin::pin!(connection);
         let ended = tokio::select! {

@@ -4,6 +4,7 @@
 //! reported by name, and so that shutdown waits for the task instead of cutting it off.
 
 pub mod bulk;
+mod holds;
 #[cfg(debug_assertions)]
 mod injection;
 pub mod member;
@@ -21,6 +22,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
+pub use holds::wait_while_held;
 pub use pilgrimage_macros::boxed;
 pub use work::Verdict;
 pub use work::in_key_order;

@@ -1,7 +1,8 @@
-//! The one setting with which tests reach a node's rare paths and shorten its background intervals.
+//! The settings with which tests reach a node's rare paths, shorten its background intervals and lift its deadlines.
 //!
-//! The variable `TEST_TUNING` holds `name=number` pairs, separated by commas. Only builds with debug assertions read it.
-//! It is read once, so a threshold is a constant of the process, which pure code may use. Only other code reports paths.
+//! The variable `TEST_TUNING` holds `name=number` pairs, separated by commas, and `TEST_DEADLINES=off` lifts the
+//! deadlines. Only builds with debug assertions read them. They are read once, so a threshold is a constant of the
+//! process, which pure code may use. Only other code reports paths.
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,6 +17,33 @@ static SETTING: LazyLock<String> = LazyLock::new(|| {
     let setting = cfg!(debug_assertions).then(|| std::env::var("TEST_TUNING").ok());
     setting.flatten().unwrap_or_default()
 });
+
+/// Longer than any test runs.
+const LIFTED_DEADLINE: Duration = Duration::from_hours(24);
+
+/// False in a test that is not about deadlines. There, only the end of a process counts as a failure, and slowness
+/// never does.
+#[inline]
+pub fn has_deadlines() -> bool {
+    static ARE_OFF: LazyLock<bool> =
+        LazyLock::new(|| std::env::var_os("TEST_DEADLINES").is_some_and(|it| it == "off"));
+    !(cfg!(debug_assertions) && *ARE_OFF)
+}
+
+/// The time after which a slow node, task or store counts as failed: `default`, or in most tests more than they last.
+/// It is not for a wait that ends by its timeout on a healthy cluster.
+#[inline]
+pub fn deadline(default: Duration) -> Duration {
+    match has_deadlines() {
+        true => default,
+        false => LIFTED_DEADLINE,
+    }
+}
+
+/// [`deadline`], in milliseconds.
+pub fn deadline_ms(default: u64) -> u64 {
+    deadline(Duration::from_millis(default)).as_millis() as u64
+}
 
 /// The interval of a background task: `default`, or at most `interval_ms` in a test.
 pub fn interval(default: Duration) -> Duration {

@@ -12,6 +12,7 @@ use tokio::time::{MissedTickBehavior, timeout};
 use crate::dead_letters::{DeadLetters, LetterCursor};
 use crate::queues::Queues;
 use crate::queues::results::records::results_topic;
+use pilgrimage_core::tasks::wait_while_held;
 use pilgrimage_core::types::{GroupName, LeaderEpoch, Offset, Partition, TopicId, TopicName};
 use pilgrimage_node::node::rpc::PartitionKey;
 use pilgrimage_node::node::{Holder, Node, Topic};
@@ -86,6 +87,7 @@ pub(crate) async fn run(weak: Weak<RetentionFloor>, every: Duration) {
         let (mut survey, mut searches) = (Survey::default(), BTreeMap::new());
         loop {
             every.tick().await;
+            wait_while_held("queue-needs").await;
             let Some(this) = weak.upgrade() else { return };
             this.round(&mut survey, &mut searches).await;
         }

@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::raft::{RaftRpc, Types, encode};
 use super::store::{Closed, Store};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::NodeId;
 
 /// A learner that is further behind than this has not caught up.
@@ -190,7 +191,10 @@ impl Store {
             .heartbeat
             .clone()
             .unwrap_or_default();
-        let (now, lately) = (InstantOf::<Types>::now(), 2 * self.inner.options.lease);
+        let (now, lately) = (
+            InstantOf::<Types>::now(),
+            tuning::deadline(2 * self.inner.options.lease),
+        );
         let answers = |id: &&NodeId| {
             let heard = heard.get(&id.0.into()).copied().flatten();
             **id == self.inner.node || heard.is_some_and(|at| now < at.into_inner() + lately)
@@ -344,6 +348,7 @@ impl Store {
         let (Some(heir), true) = (heir, seen == Some(leader.0.into())) else {
             return;
         };
+        self.inner.elections.note_end_of_leader(vote.leader_id.term);
         let own = self.inner.node;
         let request = TransferLeaderRequest::new(vote, heir.0.into(), None);
         if *heir == own

@@ -21,6 +21,7 @@ use super::store::{ApplyError, Closed, Inner, Store};
 use super::topic_change::TopicChange;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::tier::Commit;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{CleanupPatch, NodeId, TierPatch};
 
 /// How long to wait for word of another leader before asking again.
@@ -136,7 +137,7 @@ impl Store {
     }
 
     async fn submit(&self, proposal: impl FnOnce(Uuid) -> Proposal) -> Result<Outcome, ApplyError> {
-        let deadline = Instant::now() + self.inner.options.deadline;
+        let deadline = Instant::now() + tuning::deadline(self.inner.options.deadline);
         let id = Uuid::new_v4();
         let proposal = proposal(id);
         let body =
@@ -157,6 +158,8 @@ impl Store {
             proposed = self.propose(proposal, body, deadline) => proposed,
         };
         proposed?;
+        // A proposal that was lost with its leader has no outcome, so no test lifts this deadline.
+        let deadline = deadline.min(Instant::now() + self.inner.options.deadline);
         match timeout_at(deadline, outcome).await {
             Ok(Ok(told)) => Ok(told),
             Ok(Err(_)) => Err(stopped()),
@@ -170,7 +173,7 @@ impl Store {
     pub(super) async fn tell(&self, proposal: Proposal) -> Result<(), ApplyError> {
         let body =
             raft::encode(&proposal).map_err(|error| ApplyError::Unknown(error.to_string()))?;
-        let deadline = Instant::now() + self.inner.options.deadline;
+        let deadline = Instant::now() + tuning::deadline(self.inner.options.deadline);
         self.propose(proposal, body, deadline).await
     }
 
@@ -266,7 +269,7 @@ impl Store {
                 why: "it is too large".into(),
             });
         }
-        let deadline = Instant::now() + self.inner.options.deadline;
+        let deadline = Instant::now() + tuning::deadline(self.inner.options.deadline);
         let answer = self.write(proposal, deadline).await;
         let answer = answer.map_err(|error| HandleError::Stopped(error.to_string()))?;
         raft::encode(&answer)
@@ -279,7 +282,7 @@ impl Store {
     /// See [`BarrierError`].
     #[boxed]
     pub async fn read_barrier(&self) -> Result<(), BarrierError> {
-        let deadline = Instant::now() + self.inner.options.deadline;
+        let deadline = Instant::now() + tuning::deadline(self.inner.options.deadline);
         let mut leader = self.leader();
         loop {
             let known = *leader.borrow_and_update();

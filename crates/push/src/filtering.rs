@@ -85,7 +85,13 @@ impl Subscriptions {
                 return Some(self.excluded_here(request).await);
             }
             let response = self.node.peering().ask(node, &request, &[]);
-            Some(timeout(PEER_TIMEOUT, response).await.ok()?.ok()?.0)
+            Some(
+                timeout(tuning::deadline(PEER_TIMEOUT), response)
+                    .await
+                    .ok()?
+                    .ok()?
+                    .0,
+            )
         });
         let found = join_all(each).await;
         found.into_iter().flatten().flatten().collect()

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use crate::Subscriptions;
 use crate::pending::Pending;
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId};
 use pilgrimage_node::node::rpc::ask;
 
@@ -102,7 +103,13 @@ impl Subscriptions {
                 return Some(self.open_records_here(request).await);
             }
             let response = self.node.peering().ask(node, &request, &[]);
-            Some(timeout(PEER_TIMEOUT, response).await.ok()?.ok()?.0)
+            Some(
+                timeout(tuning::deadline(PEER_TIMEOUT), response)
+                    .await
+                    .ok()?
+                    .ok()?
+                    .0,
+            )
         });
         let found = join_all(each).await;
         found.into_iter().flatten().flatten().collect()

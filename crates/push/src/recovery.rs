@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::Subscriptions;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_messaging::coordinators::runner_of;
 use pilgrimage_node::node::rpc::ask;
@@ -28,7 +29,11 @@ impl Subscriptions {
         match runner {
             Some(node) if node == self.node.id() => self.end_outage_here(&request),
             Some(node) => {
-                let _ = timeout(PEER_TIMEOUT, self.node.peering().ask(node, &request, &[])).await;
+                let _ = timeout(
+                    tuning::deadline(PEER_TIMEOUT),
+                    self.node.peering().ask(node, &request, &[]),
+                )
+                .await;
             }
             None => {}
         }

@@ -17,6 +17,7 @@ use crate::webhook::conditions::EventTypes;
 use pilgrimage_api::v1::{DeliveryAttempt, SubscriptionFilter};
 use pilgrimage_core::health::{ConsumerKind, HealthState, Sample};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{GroupName, NodeId, Timestamp};
 use pilgrimage_messaging::coordinators::runner_of;
 use pilgrimage_messaging::queues::DescribeQueue;
@@ -342,7 +343,13 @@ impl Subscriptions {
                 return Some(self.local_activities(request));
             }
             let response = self.node.peering().ask(node, &request, &[]);
-            Some(timeout(DESCRIBE_TIMEOUT, response).await.ok()?.ok()?.0)
+            Some(
+                timeout(tuning::deadline(DESCRIBE_TIMEOUT), response)
+                    .await
+                    .ok()?
+                    .ok()?
+                    .0,
+            )
         });
         join_all(each)
             .await
@@ -353,7 +360,7 @@ impl Subscriptions {
     }
 
     async fn backing_queues(&self, definitions: &[Definition]) -> BTreeMap<GroupName, ListedQueue> {
-        let deadline = Instant::now() + DESCRIBE_TIMEOUT;
+        let deadline = Instant::now() + tuning::deadline(DESCRIBE_TIMEOUT);
         let mut each = Vec::new();
         for Definition { queue, .. } in definitions {
             each.push(async move {

@@ -23,6 +23,7 @@ use pilgrimage_api::v1::{
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::{TraceContext, hash_key};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Code, GroupName, Timestamp};
 use pilgrimage_messaging::auth::Authenticated;
 use pilgrimage_messaging::coordinators::runner_of;
@@ -149,7 +150,7 @@ impl UserSchedules<'_> {
             let read = coordinators.request(&group, ReadProgress(group.clone()));
             Some(read.await.ok()?.0.through)
         };
-        let read = timeout_at(Instant::now() + DESCRIBE_TIMEOUT, read).await;
+        let read = timeout_at(Instant::now() + tuning::deadline(DESCRIBE_TIMEOUT), read).await;
         read.ok().flatten().unwrap_or_default()
     }
 
@@ -187,7 +188,7 @@ impl UserSchedules<'_> {
     #[boxed]
     pub async fn list(&self, page: &Page) -> Result<ScheduleList> {
         let catalog = self.schedules.node.latest_catalog().await;
-        let deadline = Instant::now() + DESCRIBE_TIMEOUT;
+        let deadline = Instant::now() + tuning::deadline(DESCRIBE_TIMEOUT);
         let (all, next_page_token) = Definition::page(&catalog, self.user, page, |_| true)?;
         let each = Vec::from_iter(all.into_iter().map(|it| self.description(it, deadline)));
         let described: Vec<_> = stream::iter(each).buffered(AT_ONCE).collect().await;
@@ -232,7 +233,7 @@ impl UserSchedules<'_> {
 
     /// Describes a new or resumed schedule, after resetting progress that a wrong clock has left in the future.
     async fn restarted(&self, of: Definition) -> Result<Schedule> {
-        let deadline = Instant::now() + DESCRIBE_TIMEOUT;
+        let deadline = Instant::now() + tuning::deadline(DESCRIBE_TIMEOUT);
         if of.since.is_some() {
             // If this fails, the schedule goes on reporting that it needs to be resumed.
             let _ = timeout_at(deadline, rewind(self.schedules, of.name.schedule_group()?)).await;
@@ -300,7 +301,7 @@ impl UserSchedules<'_> {
     }
 
     async fn describe_one(&self, of: Definition) -> Result<Schedule> {
-        self.description(of, Instant::now() + DESCRIBE_TIMEOUT)
+        self.description(of, Instant::now() + tuning::deadline(DESCRIBE_TIMEOUT))
             .await
     }
 

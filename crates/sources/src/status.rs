@@ -16,6 +16,7 @@ use crate::{SourceError, Sources};
 use pilgrimage_core::auth::Operation;
 use pilgrimage_core::health::{ConsumerKind, HealthState, Sample};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_messaging::gate::Metering;
 use pilgrimage_node::node::TopicError;
@@ -68,7 +69,11 @@ impl Sources {
                 requests.push(async move {
                     (
                         peer,
-                        timeout(PEER_TIMEOUT, self.node.peering().ask(peer, request, &[])).await,
+                        timeout(
+                            tuning::deadline(PEER_TIMEOUT),
+                            self.node.peering().ask(peer, request, &[]),
+                        )
+                        .await,
                     )
                 });
             }
@@ -108,7 +113,7 @@ impl Sources {
             }
             Some(())
         };
-        let _ = timeout(PEER_TIMEOUT, look_up).await;
+        let _ = timeout(tuning::deadline(PEER_TIMEOUT), look_up).await;
         events.retain(|it| it.key.as_ref().is_none_or(|key| !stored.contains(key)));
         events.truncate(REFUSED_EVENTS);
     }

@@ -1,14 +1,10 @@
 //! The Python client's wheel works with real nodes. Each test runs a file of sdk/python/tests.
 
-use std::path::Path;
-use std::process::Command;
-
 use super::listed::{assert_listed, file_stems, one_test_each};
-use crate::ROOT;
-use crate::support::binary;
+use crate::support::{self, binary};
 
 fn run(name: &str) {
-    let mut script = Command::new(Path::new(ROOT).join("sdk/python/tests/run"));
+    let mut script = support::script("sdk/python/tests/run");
     script.arg(binary()).arg(format!("test_{name}.py"));
     assert!(script.status().unwrap().success());
 }

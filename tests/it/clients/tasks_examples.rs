@@ -1,15 +1,10 @@
 //! The apps of src/docs/tasks.md and the support for Django work with real nodes.
 
-use std::path::Path;
-use std::process::Command;
-
 use super::jobs_example::run_python;
-use crate::ROOT;
-use crate::support::binary;
+use crate::support::{self, binary};
 
 fn run(script: &str, arguments: &[&str]) {
-    let root = Path::new(ROOT);
-    let mut command = Command::new(root.join(script));
+    let mut command = support::script(script);
     let status = command.arg(binary()).args(arguments).status();
     assert!(status.unwrap().success());
 }

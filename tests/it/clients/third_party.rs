@@ -36,7 +36,7 @@ async fn promtool_finds_no_problem_in_the_metrics() {
         .args(["check", "metrics"])
         .stdin(Stdio::piped())
         .spawn()
-        .expect("promtool is not installed; .ci/run installs it");
+        .expect("promtool is not installed; .ci/install installs it");
     let mut input = promtool.stdin.take().unwrap();
     input.write_all(metrics.as_bytes()).unwrap();
     drop(input);
@@ -50,7 +50,7 @@ fn the_shipped_alert_rules_notice_faults_but_not_a_restart() {
         .args(["test", "rules"])
         .arg(tests)
         .status()
-        .expect("promtool is not installed; .ci/run installs it");
+        .expect("promtool is not installed; .ci/install installs it");
     assert!(status.success());
 }
 

@@ -1,14 +1,14 @@
 //! The TypeScript client's tarball works with real nodes. Each test runs a file of sdk/typescript/tests.
 
-use std::path::Path;
-use std::process::Command;
-
 use super::listed::{assert_listed, file_stems, one_test_each};
-use crate::ROOT;
-use crate::support::binary;
+use crate::support::{self, binary};
 
 fn run(name: &str) {
-    let mut script = Command::new(Path::new(ROOT).join("sdk/typescript/tests/run"));
+    // This file pauses nodes.
+    if name == "cluster" {
+        support::keep_deadlines();
+    }
+    let mut script = support::script("sdk/typescript/tests/run");
     script.arg(binary()).arg(name);
     assert!(script.status().unwrap().success());
 }

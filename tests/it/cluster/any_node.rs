@@ -13,7 +13,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::support::cluster::Cluster;
-use crate::support::{Node, wait_for, wait_until};
+use crate::support::{Node, keep_deadlines, wait_for, wait_until};
 
 pub(crate) fn curl(arguments: &[&str]) -> String {
     let mut curl = Command::new("curl");
@@ -212,6 +212,7 @@ async fn retention_goes_on_and_waits_for_queues_whichever_nodes_coordinate_them(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn consumers_go_on_with_the_partitions_that_have_a_leader() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     let client = cluster.nodes[0].client();
     let topic: TopicName = "work".parse().unwrap();
@@ -315,6 +316,7 @@ async fn consumers_go_on_with_the_partitions_that_have_a_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_stores_no_line_behind_one_whose_partition_is_unavailable() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     let (api, topic) = (cluster.caller(0), "logs".parse().unwrap());
     let settings = json!({"partitions": 3, "replication_factor": 1, "min_insync_replicas": 1});

@@ -19,7 +19,7 @@ pub(super) fn apart<F: Future<Output = ()>>(name: &str, tools: &[&str], run: imp
     }
     assert!(rustix::process::geteuid().is_root(), "{name} needs root");
     for tool in tools {
-        assert!(is_there(tool), "{tool} is not installed: run .ci/run");
+        assert!(is_there(tool), "{tool} is not installed: run .ci/install");
     }
     let ended = Command::new("unshare")
         .args(["--net", "--mount", "--pid", "--fork", "--kill-child"])

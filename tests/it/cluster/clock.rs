@@ -12,7 +12,7 @@ use crate::sqs::AccessKey;
 use crate::support::caller::Reply;
 use crate::support::cluster::{Cluster, NAMES, NODES, Seat, loopback, rounds};
 use crate::support::fake_clock::{FakeClock, clock_findings, retention_runs, stamp_error_s};
-use crate::support::{INTERVAL, PATIENCE, eventually, require, wait_until};
+use crate::support::{INTERVAL, PATIENCE, eventually, keep_deadlines, require, wait_until};
 
 /// On loopback, each with a clock that its file sets.
 pub(super) fn seats(dir: &Path, monotonic: bool) -> Vec<Seat> {
@@ -93,6 +93,7 @@ async fn write_through(cluster: &Cluster, node: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_wrong_clock_is_named_and_changes_nothing_even_with_another_node_down() {
+    keep_deadlines();
     let mut cluster = with_topic("+0").await;
     let topic = "t".parse().unwrap();
     cluster.terminate(2).await;

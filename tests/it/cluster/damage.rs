@@ -14,6 +14,7 @@ use super::run::Run;
 use crate::support::Rng;
 use crate::support::cluster::{Cluster, NODES, loopback, rounds};
 use crate::support::drill_topic::read_all;
+use crate::support::keep_deadlines;
 use crate::support::wait_until;
 
 /// Nodes that read everything again all the time.
@@ -281,6 +282,7 @@ async fn damage_of_nodes_at_rest_is_undone_to_the_last_byte_and_what_is_lost_is_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn when_every_copy_has_lost_its_end_the_longest_leads_and_the_others_follow() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     let topic: TopicName = "ends".parse().unwrap();
     let patch = TopicPatch {

@@ -19,6 +19,7 @@ use crate::queues::results::full_disk::finish_in_each_way;
 use crate::support::api::Api;
 use crate::support::cluster::{Cluster, NAMES, NODES, loopback, replicated, rounds};
 use crate::support::jobs::{QUEUE, RESULTS, running};
+use crate::support::keep_deadlines;
 use crate::support::wait_until;
 
 /// What the file system of a node holds.
@@ -54,6 +55,7 @@ fn fill(storage: &Path, left: u64) {
 #[test]
 #[ignore = "needs root"]
 fn full_disks_refuse_and_recover_by_themselves_and_lose_nothing() {
+    keep_deadlines();
     let name = "cluster::disk::full_disks_refuse_and_recover_by_themselves_and_lose_nothing";
     apart(name, &["mount", "unshare"], || async {
         let mut run = Run::start("full disks", on_small_disks().await).await;
@@ -239,6 +241,7 @@ const SEGMENT: u64 = 64 << 20;
 #[test]
 #[ignore = "needs root"]
 fn a_disk_that_fails_to_flush_loses_nothing_that_was_acknowledged() {
+    keep_deadlines();
     let name = "cluster::disk::a_disk_that_fails_to_flush_loses_nothing_that_was_acknowledged";
     apart(name, &["strace", "unshare"], || async {
         let cluster = Cluster::start().await;

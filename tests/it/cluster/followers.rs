@@ -7,7 +7,7 @@ use rustix::process::Signal;
 
 use crate::cluster::any_node::curl;
 use crate::support::cluster::Cluster;
-use crate::support::{Node, wait_for, wait_until};
+use crate::support::{Node, keep_deadlines, wait_for, wait_until};
 
 fn orders() -> TopicName {
     "orders".parse().unwrap()
@@ -21,6 +21,7 @@ async fn partition(client: &Client) -> PartitionInfo {
 /// Three nodes with a topic of one partition, in its order of preference: the leader first. One that is
 /// stopped for a moment is not missed.
 async fn in_order() -> Cluster {
+    keep_deadlines();
     let mut cluster = Cluster::start_with(&["--round-trip-ms", "800"]).await;
     cluster.topic("orders", 1).await;
     let order = partition(&cluster.nodes[0].client()).await.replicas;

@@ -76,7 +76,6 @@ async fn a_restart_fails_no_request_at_other_nodes_and_is_ready_only_in_sync() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak: a further drill with restarts"]
 async fn a_restart_fails_no_consumer_or_transaction_at_other_nodes() {
     let (mut cluster, topic, mut sent) = (Cluster::start().await, topic(), Sent::default());
     let results: TopicName = RESULTS.parse().unwrap();

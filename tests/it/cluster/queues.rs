@@ -6,9 +6,11 @@ use super::PARTITIONS;
 use crate::consumers::pipeline::RECORDS;
 use crate::queues::faults::Work;
 use crate::support::cluster::{Cluster, rounds};
+use crate::support::keep_deadlines;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_whose_nodes_die_and_sleep_hands_out_everything_until_it_is_done() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     let topic: TopicName = "work".parse().unwrap();
     let patch = TopicPatch {

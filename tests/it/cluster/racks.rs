@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::support::api::{Api, list};
 use crate::support::cluster::{Cluster, loopback_for};
-use crate::support::{eventually, require};
+use crate::support::{eventually, keep_deadlines, require};
 
 /// Starts the first three nodes. Each is in the rack of its first letter.
 async fn start(names: &[&str]) -> (Cluster, Api) {
@@ -54,6 +54,7 @@ async fn writes_records_and_offsets(api: &Api, value: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_rack_that_founded_the_cluster_can_be_lost_once_a_third_has_joined() {
+    keep_deadlines();
     let (mut cluster, api) = start(&["a1", "a2", "b1", "c1"]).await;
     let topic = json!({"partitions": 2, "replication_factor": 3});
     api.put("/v1/topics/t", topic).await;

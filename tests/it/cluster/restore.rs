@@ -12,7 +12,7 @@ use super::PARTITIONS;
 use crate::support::caller::Caller;
 use crate::support::cluster::{Cluster, NODES, replicated};
 use crate::support::drill_topic::read_all;
-use crate::support::{Node, command, snapshot, wait_until};
+use crate::support::{Node, command, keep_deadlines, snapshot, wait_until};
 
 fn copy(from: &Path, to: &Path) {
     assert!(
@@ -121,6 +121,7 @@ async fn a_restored_node_tells_readers_of_the_loss_and_issues_no_id_twice() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_snapshot_of_a_running_node_issues_no_id_twice_and_keeps_its_own() {
+    keep_deadlines();
     let dir = tempfile::tempdir().unwrap();
     let storage = dir.path().join("data");
     let mut node = Node::start_in(&storage, &[]).await;
@@ -173,6 +174,7 @@ async fn the_snapshot_of_a_running_node_issues_no_id_twice_and_keeps_its_own() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_returns_to_its_snapshots_tells_readers_of_the_loss() {
+    keep_deadlines();
     let (mut cluster, topic) = (Cluster::start().await, topic());
     cluster.create(&topic, replicated()).await;
     write(&cluster.caller(0), "kept").await;
@@ -270,6 +272,7 @@ async fn a_moved_directory_is_no_restore_but_a_copied_one_is() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_without_replication_does_not_delay_a_restore() {
+    keep_deadlines();
     let (mut cluster, topic) = (Cluster::start().await, topic());
     cluster.create(&topic, replicated()).await;
     // The first node that goes on can elect its partition of this topic before the others have registered.
@@ -292,6 +295,7 @@ async fn a_topic_without_replication_does_not_delay_a_restore() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_taken_in_turn_restore_a_cluster_from_the_newest_replicas() {
+    keep_deadlines();
     let (mut cluster, topic) = (Cluster::start().await, topic());
     cluster.create(&topic, replicated()).await;
     for node in 0..NODES {
@@ -331,6 +335,7 @@ async fn copies_taken_in_turn_restore_a_cluster_from_the_newest_replicas() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_lone_survivor_of_a_recovery_serves_every_acknowledged_record() {
+    keep_deadlines();
     let (mut cluster, topic) = (Cluster::start().await, topic());
     cluster.create(&topic, replicated()).await;
     let sent: Vec<_> = (0..10).map(|number| number.to_string()).collect();

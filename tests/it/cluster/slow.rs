@@ -18,7 +18,7 @@ use super::strict::{Producers, Sent};
 use crate::support::caller::Caller;
 use crate::support::cluster::{Cluster, NAMES, NODES, Seat, loopback, replicated};
 use crate::support::kafka::Connection;
-use crate::support::{Node, wait_until};
+use crate::support::{Node, keep_deadlines, wait_until};
 
 const SLOW_FLUSH: &str = "delay_exit=300000";
 const HUNG_FLUSH: &str = "delay_exit=600s";
@@ -57,6 +57,7 @@ pub(super) async fn is_held_out(cluster: &Cluster, topic: &TopicName, node: usiz
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
 async fn a_slow_disk_is_held_out_and_stands_in_during_a_restart_and_no_write_fails() {
+    keep_deadlines();
     let (mut cluster, mut sent) = (Cluster::start().await, Sent::default());
     let [topic, later]: [TopicName; 2] = ["kept", "later"].map(|it| it.parse().unwrap());
     cluster.create(&topic, replicated()).await;
@@ -101,6 +102,7 @@ async fn a_slow_disk_is_held_out_and_stands_in_during_a_restart_and_no_write_fai
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
 async fn a_hung_disk_is_held_out_and_its_node_lets_its_clients_go() {
+    keep_deadlines();
     let kafka = |seat: &Seat| format!("{}:9092", seat.host);
     let cluster = Cluster::adjusted(|seat| {
         seat.detect_failures_quickly();
@@ -132,6 +134,7 @@ async fn a_hung_disk_is_held_out_and_its_node_lets_its_clients_go() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak: a further drill with a slow disk; needs root"]
 async fn a_disk_that_stalls_again_and_again_is_held_out() {
+    keep_deadlines();
     let run = Run::start("a stuttering disk", Cluster::start().await).await;
     let (cluster, stuttering) = (&run.cluster, run.cluster.controller().await);
     // Only the probe stalls, so that the node stays responsive on a busy machine.
@@ -156,6 +159,7 @@ async fn a_disk_that_stalls_again_and_again_is_held_out() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_starved_of_cpu_is_held_out() {
+    keep_deadlines();
     let mut run = Run::start("a starved node", Cluster::start().await).await;
     let (cluster, starved) = (&run.cluster, run.cluster.controller().await);
     let starve = async {
@@ -178,6 +182,7 @@ async fn a_node_that_is_starved_of_cpu_is_held_out() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak: a further kind of slow node"]
 async fn a_node_is_held_out_if_it_is_much_further_away_than_the_round_trip() {
+    keep_deadlines();
     let dir = tempfile::tempdir().unwrap();
     let (mut seats, mut relays) = (loopback(dir.path()), JoinSet::new());
     seats.iter_mut().for_each(Seat::detect_failures_quickly);
@@ -227,6 +232,7 @@ async fn disks_that_are_all_slow_are_reported_and_none_is_held_out() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
 async fn a_single_node_reports_its_slow_or_hung_disk_until_it_recovers() {
+    keep_deadlines();
     let node = Node::start().await;
     let caller = Caller::anonymous(&node);
     caller.topic("t", &["first"]).await;

@@ -8,6 +8,7 @@ use crate::console::changes::previews;
 use crate::console::data::tiles;
 use crate::console::produce;
 use crate::support::cluster::Cluster;
+use crate::support::keep_deadlines;
 use crate::support::webdriver::Browser;
 
 impl Cluster {
@@ -41,6 +42,7 @@ pub(crate) async fn says(browser: &Browser, selector: &str, beginning: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cluster_page_says_how_each_node_is_and_what_is_wrong_in_words() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     cluster.topic("orders", 6).await;
     let browser = Browser::start().await;
@@ -182,6 +184,7 @@ async fn a_node_is_drained_after_a_question_and_kept_again_with_a_click() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak: takes a quarter of a minute"]
 async fn a_dead_node_is_replaced_by_another_and_forgotten() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     cluster.topic("orders", 4).await;
     let browser = Browser::start().await;
@@ -223,6 +226,7 @@ async fn a_dead_node_is_replaced_by_another_and_forgotten() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_whose_only_disk_is_lost_is_given_up_from_the_list_of_partitions() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     cluster.told(&["topic", "create", "lost", "-p", "1", "-r", "1"]);
     cluster.told(&["cluster", "reassign", "lost", "0", "three", "--wait"]);

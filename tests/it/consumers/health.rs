@@ -8,6 +8,18 @@ use crate::support::cluster::Cluster;
 use crate::support::server::Server;
 use crate::support::{Node, command, wait_until};
 
+/// A consumer counts as stalled after two seconds. The tests of `crates/core/src/health/` check the real times.
+pub(crate) const SHORT_STALL: (&str, &str) = ("TEST_TUNING", "interval_ms=1000,stall_ms=2000");
+
+async fn start_with_short_stall() -> Server {
+    Server::adjusted(|start| {
+        start
+            .args(["--push-allow", "127.0.0.1"])
+            .envs([SHORT_STALL]);
+    })
+    .await
+}
+
 /// Waits until the whole list is `expected`, each as `KIND NAME STATE`.
 pub(crate) async fn wait_for_health(caller: &Caller, expected: &[&str]) {
     wait_until(&expected.join(", "), || async {
@@ -40,7 +52,9 @@ async fn reject_one(caller: &Caller, queue: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_reports_a_stuck_group_until_it_commits() {
-    let cluster = Cluster::start().await;
+    let cluster =
+        Cluster::adjusted(|seat| seat.environment.push((SHORT_STALL.0, SHORT_STALL.1.into())))
+            .await;
     let caller = Caller::anonymous(&cluster.nodes[0]);
     caller.topic("orders", &["a", "b"]).await;
     let poll = json!({"topics": ["orders"], "session_timeout": "10m", "wait": "30s"});
@@ -81,7 +95,7 @@ async fn every_node_reports_a_stuck_group_until_it_commits() {
                 .filter_map(|line| line.strip_prefix(series)?.parse::<u64>().ok()),
         );
     }
-    assert!(matches!(seconds[..], [only] if 15 <= only), "{seconds:?}");
+    assert!(matches!(seconds[..], [only] if 2 <= only), "{seconds:?}");
 
     let commit = json!({"member": polled["member"], "generation": polled["generation"], "commit": polled["next"]});
     caller
@@ -143,7 +157,7 @@ async fn dead_letters_count_for_their_own_queue_until_they_are_discarded() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn subscriptions_and_schedules_that_do_not_deliver_are_not_healthy() {
-    let server = Server::start_with(&["--push-allow", "127.0.0.1"]).await;
+    let server = start_with_short_stall().await;
     let (admin, endpoint) = (&server.admin, Endpoint::start());
     endpoint.respond_with(500);
     admin.topic("orders", &["a"]).await;
@@ -181,7 +195,7 @@ async fn subscriptions_and_schedules_that_do_not_deliver_are_not_healthy() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_keeps_failing_is_stuck_and_one_behind_a_delay_is_not() {
-    let server = Server::start().await;
+    let server = start_with_short_stall().await;
     let admin = &server.admin;
     for queue in ["ordered", "poison"] {
         admin
@@ -221,7 +235,7 @@ async fn a_message_that_keeps_failing_is_stuck_and_one_behind_a_delay_is_not() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_job_that_holds_its_lock_is_healthy_and_shows_its_age() {
-    let server = Server::start().await;
+    let server = start_with_short_stall().await;
     let admin = &server.admin;
     let mut tokens = Vec::new();
     for (queue, lock) in [("long", "10m"), ("lost", "1s")] {
@@ -240,7 +254,7 @@ async fn a_long_job_that_holds_its_lock_is_healthy_and_shows_its_age() {
         .await
         .success();
     let age = admin.get("/v1/queues/long").await.json()["oldest_lock_ms"].as_u64();
-    assert!(Some(10_000) < age, "{age:?}");
+    assert!(Some(2_000) < age, "{age:?}");
     let metrics = admin.get("/metrics").await.body;
     let queues = metrics.lines().filter_map(|line| {
         line.strip_prefix("pilgrimage_queue_oldest_lock_seconds{queue=\"")?
@@ -252,8 +266,8 @@ async fn a_long_job_that_holds_its_lock_is_healthy_and_shows_its_age() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_that_leaves_records_without_a_commit_is_not_healthy() {
-    let node = crate::support::Node::start().await;
-    let caller = Caller::anonymous(&node);
+    let server = start_with_short_stall().await;
+    let caller = &server.admin;
     let mut members = Vec::new();
     for (name, values) in [("empty", &[][..]), ("poison", &["a"][..])] {
         caller.topic(name, values).await;
@@ -263,11 +277,11 @@ async fn a_group_that_leaves_records_without_a_commit_is_not_healthy() {
         members.push((path, json!({"member": polled["member"]})));
     }
     // A group that is left before its coordinator's first tick is deleted at once.
-    wait_for_health(&caller, &["group empty healthy", "group poison stuck"]).await;
+    wait_for_health(caller, &["group empty healthy", "group poison stuck"]).await;
     for (path, leave) in members {
         caller.post(&format!("{path}/leave"), leave).await.success();
     }
-    wait_for_health(&caller, &["group empty healthy", "group poison unknown"]).await;
+    wait_for_health(caller, &["group empty healthy", "group poison unknown"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::support::cluster::{Cluster, NAMES};
 use crate::support::shell::{self, Shell};
-use crate::support::{Node, http, wait_until};
+use crate::support::{Node, http, keep_deadlines, wait_until};
 
 async fn get(node: &Node, path: &str) -> (u16, Value) {
     let response = http().get(node.url() + path).send().await.unwrap();
@@ -83,6 +83,7 @@ async fn backlog_counts_ready_and_in_flight_messages_but_not_delayed_ones() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_offline_partition_is_an_error_and_not_a_lower_number() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     let (dir, url) = (tempfile::tempdir().unwrap(), cluster.nodes[0].url());
     for line in [

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 use crate::support::cluster::{Cluster, NAMES, all_in_sync, replicated, rounds};
 use crate::support::drill_topic::{PARTITIONS, read_all};
-use crate::support::{Node, wait_for, wait_until};
+use crate::support::{Node, keep_deadlines, wait_for, wait_until};
 
 pub(crate) const RECORDS: usize = 600;
 const WORKERS: usize = 4;
@@ -226,6 +226,7 @@ async fn a_pipeline_over_a_node_that_is_killed_makes_one_record_of_each() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak: the drill of transactions has the same faults"]
 async fn a_pipeline_over_a_cluster_whose_nodes_die_and_sleep_makes_one_record_of_each() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     let client = cluster.nodes[0].client();
     for topic in topics() {

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 use crate::consumers::pipeline::{Nodes, clients_with_timeout, fill, may_pass, node, topics};
 use crate::support::cluster::{Cluster, NAMES, all_in_sync, replicated, rounds};
-use crate::support::{Node, wait_until};
+use crate::support::{Node, keep_deadlines, wait_until};
 
 /// Where each transaction writes its number. It also commits it as the group's offset.
 const PLACES: [(&str, u32); 6] = [
@@ -223,6 +223,7 @@ impl Reader {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_is_seen_whole_or_not_at_all_while_nodes_die_and_sleep() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     let client = cluster.nodes[0].client();
     let topics = ["left", "right"].map(|name| name.parse().unwrap());

@@ -1,13 +1,11 @@
 //! Java and Go clients and Apache Kafka's own programs work with real nodes. The suites are in tests/kafka/suites.
 
-use std::path::Path;
 use std::process::Command;
 
-use crate::ROOT;
-use crate::support::binary;
+use crate::support::{self, binary};
 
 fn script(arguments: &[&str]) -> Command {
-    let mut script = Command::new(Path::new(ROOT).join("tests/kafka/suites/run"));
+    let mut script = support::script("tests/kafka/suites/run");
     script.args(arguments).env("PILGRIMAGE_BIN", binary());
     script
 }
@@ -212,8 +210,7 @@ mod lost_coordinators {
 #[test]
 #[ignore = "soak: installs OpenTofu and the Kafka provider"]
 fn terraforms_provider_replaces_nothing_and_shows_no_drift() {
-    let script = Path::new(ROOT).join("tests/terraform/kafka/run");
-    let status = Command::new(script)
+    let status = support::script("tests/terraform/kafka/run")
         .env("PILGRIMAGE_BIN", binary())
         .status();
     assert!(status.unwrap().success());

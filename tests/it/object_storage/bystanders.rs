@@ -10,7 +10,7 @@ use super::site::{Member, Site};
 use crate::sqs::AccessKey;
 use crate::support::api::list;
 use crate::support::kafka::{self, Connection, kafka_address};
-use crate::support::{PATIENCE, eventually, require};
+use crate::support::{PATIENCE, eventually, keep_deadlines, require};
 
 const LIMIT: &str = "--memory-limit 192MiB";
 /// The waiting reads of each kind. They outnumber every set of permits.
@@ -77,6 +77,7 @@ async fn waiting_reads(node: &Member) -> [u64; 2] {
 
 /// The first node has the records, and the last gets the requests.
 async fn bystanders_go_on(size: usize, flags: &str, kinds: &[Kind]) {
+    keep_deadlines();
     let mut site = Site::with_minio().await;
     let flags = format!("--kafka-listen 127.0.0.1:0 {flags}");
     let mut nodes = vec![site.start("one", &flags).await];
@@ -167,6 +168,7 @@ async fn await_end(node: &Member, topic: &str, end: usize) {
 
 #[tokio::test]
 async fn a_hanging_store_holds_up_no_dead_letter_or_compaction_of_another_topic() {
+    keep_deadlines();
     let mut site = Site::with_minio().await;
     let node = &site.start("one", LIMIT).await;
     node.create("cold", json!({"local_retention_bytes": 0}))
@@ -214,6 +216,7 @@ async fn a_hanging_store_holds_up_no_dead_letter_or_compaction_of_another_topic(
 
 #[tokio::test]
 async fn a_hanging_store_holds_up_no_move_task_of_another_queue() {
+    keep_deadlines();
     let mut site = Site::with_minio().await;
     let (node, key) = (&site.start("one", LIMIT).await, AccessKey::default());
     let sqs = async |call, body| key.call(&node.caller, call, body).await.success();

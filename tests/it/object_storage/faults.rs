@@ -8,7 +8,7 @@ use serde_json::json;
 use super::api::{OBJECT, assert_problem, assert_records, first_poll, read_path};
 use super::site::Site;
 use crate::support::api::{Api, list};
-use crate::support::{eventually, require};
+use crate::support::{eventually, keep_deadlines, require};
 
 /// The promised five seconds, and some for a busy machine.
 const COLD_READ_TIMEOUT: Duration = Duration::from_secs(7);
@@ -101,6 +101,7 @@ async fn after_the_outage(node: &Api) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn while_the_store_is_down_a_node_starts_and_appends_and_no_reader_skips_records() {
+    keep_deadlines();
     let mut site = Site::with_minio().await;
     before_the_outage(&site).await;
     site.minio().stop();
@@ -120,6 +121,7 @@ async fn while_the_store_is_down_a_node_starts_and_appends_and_no_reader_skips_r
 
 #[tokio::test(flavor = "multi_thread")]
 async fn while_the_store_hangs_a_node_appends_and_no_reader_skips_records() {
+    keep_deadlines();
     let mut site = Site::with_minio().await;
     before_the_outage(&site).await;
     let node = site.start("one", "").await;

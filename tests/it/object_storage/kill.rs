@@ -12,7 +12,7 @@ use tokio::time::{Interval, MissedTickBehavior, timeout};
 use super::api::{assert_records, number, records};
 use super::site::{Member, Site};
 use crate::support::api::{Api, list};
-use crate::support::{eventually, require};
+use crate::support::{eventually, keep_deadlines, require};
 
 const TOPIC: &str = "orders";
 const PARTITIONS: usize = 3;
@@ -173,6 +173,7 @@ async fn verify(reader: &str, node: &Api, ends: [u64; PARTITIONS]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_are_killed_while_they_upload_lose_nothing_and_leave_a_restorable_bucket() {
+    keep_deadlines();
     let rounds = match std::env::var_os("PILGRIMAGE_SOAK") {
         Some(_) => 36,
         None => 3,

@@ -5,6 +5,7 @@ use serde_json::json;
 use super::api::{OBJECT, assert_problem, assert_records, read_path};
 use super::contents::{Contents, ORDERS};
 use super::site::{Member, Site};
+use crate::support::keep_deadlines;
 use crate::support::snapshot;
 
 /// Loses every disk, with some records that the bucket never got.
@@ -107,6 +108,7 @@ async fn a_single_node_scales_to_zero_and_resumes_without_loss() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_whose_bucket_was_taken_over_stops_writing_to_it() {
+    keep_deadlines();
     let site = Site::with_minio().await;
     let mut old = site.start("one", "").await;
     old.create_cold("orders", 20).await;

@@ -6,6 +6,7 @@ use serde_json::json;
 use super::api::assert_records;
 use super::site::{Member, Site};
 use crate::support::api::list;
+use crate::support::keep_deadlines;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stop_reports_the_final_upload_by_signal_and_over_http() {
@@ -56,6 +57,7 @@ async fn stop_reports_the_final_upload_by_signal_and_over_http() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hung_bucket_ends_a_shutdown_at_its_deadline_with_the_logs_closed() {
+    keep_deadlines();
     let mut site = Site::with_minio().await;
     site.upload_interval = "1h";
     let mut node = site.start("one", "").await;
@@ -117,6 +119,7 @@ async fn a_cluster_that_stops_at_once_or_node_by_node_exits_with_0_and_is_restor
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_of_a_cluster_fails_if_the_bucket_lacks_its_records() {
+    keep_deadlines();
     let mut site = Site::with_directory();
     site.upload_interval = "1h";
     let mut nodes = site.cluster(3, "").await;

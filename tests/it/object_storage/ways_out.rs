@@ -7,10 +7,11 @@ use serde_json::json;
 use super::api::{OBJECT, assert_records, records};
 use super::site::Site;
 use crate::support::api::list;
-use crate::support::{eventually, require};
+use crate::support::{eventually, keep_deadlines, require};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_object_of_the_groups_costs_only_the_changes_in_it() {
+    keep_deadlines();
     let mut site = Site::with_directory();
     site.upload_interval = "1h";
     site.encrypt();
@@ -86,6 +87,7 @@ async fn a_node_that_lost_its_volume_does_not_restore_its_running_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_takes_its_bucket_back_once_with_the_restart_of_one_node() {
+    keep_deadlines();
     let site = Site::with_directory();
     let mut nodes = site.cluster(3, "").await;
     nodes[0].append("orders", 0..5).await;
@@ -117,6 +119,7 @@ async fn a_cluster_takes_its_bucket_back_once_with_the_restart_of_one_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_emptied_bucket_fails_the_shutdown_and_is_filled_again_on_request() {
+    keep_deadlines();
     let mut site = Site::with_directory();
     site.upload_interval = "1h";
     let own = site.store.replace(site.directory_url("foreign"));

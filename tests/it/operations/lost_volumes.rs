@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::support::api::Api;
 use crate::support::cluster::{Cluster, Seat, all_in_sync, loopback_for, replicated};
-use crate::support::{command, eventually, require, wait_until};
+use crate::support::{command, eventually, keep_deadlines, require, wait_until};
 
 const EXPECT: &[&str] = &["--bootstrap-expect", "3"];
 const RECORDS: u32 = 12;
@@ -18,6 +18,7 @@ fn orders() -> TopicName {
 
 /// The seats `n0` to `n2`, and a secret that outlives their volumes.
 fn unfounded() -> Cluster {
+    keep_deadlines();
     let dir = tempfile::tempdir().unwrap();
     pilgrimage_cluster::ClusterSecret::read_or_create(dir.path()).unwrap();
     let seats = loopback_for(dir.path(), &["n0", "n1", "n2"]);

@@ -9,7 +9,7 @@ use crate::ROOT;
 use crate::support::api::{Api, list};
 use crate::support::cluster::Cluster;
 use crate::support::receiver::{Receiver, status};
-use crate::support::{Node, eventually, require};
+use crate::support::{Node, eventually, keep_deadlines, require};
 
 /// The sum of each series over the nodes, without the prefix of its name and the quotes of its labels.
 async fn scrape(nodes: &[Api]) -> BTreeMap<String, f64> {
@@ -185,6 +185,7 @@ async fn a_histogram_keeps_the_busy_queue_and_counts_those_that_it_omits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backlog_has_no_series_while_one_of_its_partitions_is_offline() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     let nodes = Vec::from_iter(cluster.nodes.iter().map(Api::of));
     let api = &nodes[0];

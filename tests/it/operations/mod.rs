@@ -4,6 +4,7 @@ mod account;
 mod bounds;
 mod clocks;
 mod deduplication;
+mod harness;
 mod job_crowds;
 mod lost_volumes;
 mod memory;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::any_node::curl;
 use crate::support::cluster::Cluster;
-use crate::support::{Node, wait_for, wait_until};
+use crate::support::{Node, keep_deadlines, wait_for, wait_until};
 
 /// Moves the only copy of a topic's partition to `node`, and waits until that leads it.
 async fn move_to(cluster: &Cluster, topic: &TopicName, node: &str) {
@@ -115,6 +115,7 @@ async fn left(client: &Client, topic: &TopicName, records: u64) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_moves_with_what_is_left_when_its_first_last_and_other_records_are_lost() {
+    keep_deadlines();
     let (mut cluster, topic) = alone().await;
     let client = cluster.nodes[0].client();
     publish_each(&client, &topic, "abcdefg").await;
@@ -129,6 +130,7 @@ async fn a_partition_moves_with_what_is_left_when_its_first_last_and_other_recor
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_node_is_replaced_though_a_record_is_damaged_on_all_that_are_left() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     cluster.topic("orders", 1).await;
     let (client, topic) = (cluster.nodes[0].client(), "orders".parse().unwrap());
@@ -145,6 +147,7 @@ async fn a_dead_node_is_replaced_though_a_record_is_damaged_on_all_that_are_left
 
 #[tokio::test(flavor = "multi_thread")]
 async fn s6_a_partition_whose_only_disk_is_lost_says_so_until_an_operator_accepts_the_loss() {
+    keep_deadlines();
     for comes_back_empty in [true, false] {
         let mut cluster = Cluster::start().await;
         let (client, topic) = (cluster.nodes[0].client(), "orders".parse().unwrap());

@@ -8,7 +8,7 @@ use pilgrimage::client::{Client, ClientError, ProduceOptions, Publish, Read};
 use pilgrimage::types::{Code, Partition, TopicName, TopicPatch};
 
 use crate::support::cluster::Cluster;
-use crate::support::{Node, command, wait_until};
+use crate::support::{Node, command, keep_deadlines, wait_until};
 
 /// The first words of each line but the heading.
 fn names(table: &str) -> Vec<&str> {
@@ -22,6 +22,7 @@ fn names(table: &str) -> Vec<&str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_lost_its_disk_is_replaced_under_its_old_name() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     cluster.topic("orders", 3).await;
     let list = cluster.told(&["node", "list"]);
@@ -222,6 +223,7 @@ async fn a_broker_that_is_added_and_stopped_again_takes_nothing_away() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_copy_of_a_nodes_storage_is_refused_at_once() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     let mut three = cluster.nodes.remove(2);
     let storage = three.storage().to_owned();
@@ -399,6 +401,7 @@ async fn an_unclean_election_takes_the_copy_that_has_most() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_two_nodes_that_died_together_the_first_that_comes_back_goes_on_alone() {
+    keep_deadlines();
     let mut cluster = Cluster::of(&["one", "two"]).await;
     let client = cluster.nodes[0].client();
     let topic: TopicName = "orders".parse().unwrap();

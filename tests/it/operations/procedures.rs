@@ -11,7 +11,7 @@ use pilgrimage::types::{TopicName, TopicPatch};
 use rustix::process::Signal;
 
 use crate::ROOT;
-use crate::support::{Node, command, own_port, wait_until};
+use crate::support::{Node, command, keep_deadlines, own_port, wait_until};
 
 /// Every record of a topic as JSON, as a reader gets them.
 async fn everything(node: &Node, topic: &TopicName) -> String {
@@ -230,6 +230,7 @@ async fn probes_pass_with_any_address_as_host_but_not_with_any_name() {
 
 #[tokio::test]
 async fn requests_that_have_arrived_before_a_shutdown_get_their_responses() {
+    keep_deadlines();
     let mut node = Node::start().await;
     let address = node.url().replace("http://", "");
     // The node finds the requests and the signal at the same time, as a busy one does.

@@ -6,7 +6,7 @@ use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
 use pilgrimage::types::{Partition, TopicName};
 
 use crate::support::cluster::Cluster;
-use crate::support::{Node, command, wait_until};
+use crate::support::{Node, command, keep_deadlines, wait_until};
 
 /// Whether it went well, and what was said.
 fn recover(storage: &Path, arguments: &[&str]) -> (bool, String) {
@@ -19,6 +19,7 @@ fn recover(storage: &Path, arguments: &[&str]) -> (bool, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_left_of_a_cluster_without_its_majority_goes_on_with_every_record() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     cluster.topic("orders", 3).await;
     let topic: TopicName = "orders".parse().unwrap();
@@ -113,6 +114,7 @@ async fn what_is_left_of_a_cluster_without_its_majority_goes_on_with_every_recor
 
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_that_know_more_than_the_one_that_goes_on_follow_it() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     cluster.topic("orders", 3).await;
     cluster.in_sync("orders", 3).await;
@@ -162,6 +164,7 @@ async fn copies_that_know_more_than_the_one_that_goes_on_follow_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_was_recovered_twice_is_followed_only_by_its_id() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     cluster.topic("orders", 3).await;
     cluster.in_sync("orders", 3).await;

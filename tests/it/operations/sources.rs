@@ -9,7 +9,7 @@ use crate::support::caller::{Caller, Reply};
 use crate::support::cluster::Cluster;
 use crate::support::kafka_transactional::Transactional;
 use crate::support::server::Server;
-use crate::support::{ANY_PORT, Node, command, wait_until};
+use crate::support::{ANY_PORT, Node, command, keep_deadlines, wait_until};
 
 const SOURCE: &str = "/v1/sources/forms";
 const HOOK: &str = "/v1/hooks/forms";
@@ -43,6 +43,7 @@ async fn start(dir: &std::path::Path, tuning: &str) -> (Node, Caller) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn events_are_stored_once_while_a_leader_of_their_topic_and_of_the_ids_crashes() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     cluster.topic("forms", 3).await;
     cluster.caller(0).put(SOURCE, settings()).await.expect(201);

@@ -6,9 +6,11 @@ use serde_json::{Value, json};
 
 use super::trims::{cluster, ok};
 use crate::support::http;
+use crate::support::keep_deadlines;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_was_paused_while_a_topic_grew_denies_no_partition() {
+    keep_deadlines();
     let dir = tempfile::tempdir().unwrap();
     let [first, _a, late] = cluster(dir.path(), 1).await;
     for new in 1..=3 {

@@ -15,7 +15,7 @@ use crate::support::api::list;
 use crate::support::caller::{Caller, Reply};
 use crate::support::cluster::{Cluster, NODES};
 use crate::support::kafka_transactional::Transactional;
-use crate::support::{Node, eventually, require};
+use crate::support::{Node, eventually, keep_deadlines, require};
 
 const BATCHES: &str = "application/vnd.pilgrimage.batches";
 const PARTITION: &str = "/v1/topics/t/partitions/0/records";
@@ -253,6 +253,7 @@ async fn a_page_from_the_cache_has_the_current_end_and_nothing_of_an_open_or_abo
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_serves_nothing_from_its_cache_that_an_unclean_election_has_replaced() {
+    keep_deadlines();
     let dir = tempfile::tempdir().unwrap();
     let [first, a, mut b] = cluster(dir.path(), 1).await;
     let (api, of_a) = (Caller::anonymous(&first), Caller::anonymous(&a));

@@ -7,7 +7,7 @@ use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::{Node, command, http, wait_for, wait_until};
+use crate::support::{Node, command, http, keep_deadlines, wait_for, wait_until};
 
 const PARTITION: &str = "/v1/topics/t/partitions/0";
 
@@ -103,6 +103,7 @@ pub(super) async fn elect(node: &Node, body: Value) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_missed_a_trim_applies_it_before_it_leads() {
+    keep_deadlines();
     let dir = tempfile::tempdir().unwrap();
     let [first, mut a, mut b] = cluster(dir.path(), 2).await;
     write(&first, &["erased", "erased", "kept"]).await;
@@ -119,6 +120,7 @@ async fn a_replica_that_missed_a_trim_applies_it_before_it_leads() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unclean_leader_that_ends_below_a_trim_continues_at_the_trim() {
+    keep_deadlines();
     let dir = tempfile::tempdir().unwrap();
     let [first, mut a, mut b] = cluster(dir.path(), 1).await;
     write(&first, &["erased"]).await;
@@ -141,6 +143,7 @@ async fn an_unclean_leader_that_ends_below_a_trim_continues_at_the_trim() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_was_paused_during_a_trim_does_not_serve_its_records() {
+    keep_deadlines();
     let dir = tempfile::tempdir().unwrap();
     let [first, a, _b] = cluster(dir.path(), 1).await;
     write(&first, &["erased", "kept"]).await;

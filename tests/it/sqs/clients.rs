@@ -1,13 +1,11 @@
 //! SQS clients work with real nodes. The suites are in tests/sqs.
 
-use std::path::Path;
 use std::process::Command;
 
-use crate::ROOT;
-use crate::support::binary;
+use crate::support::{self, binary};
 
 fn script(arguments: &[&str]) -> Command {
-    let mut script = Command::new(Path::new(ROOT).join("tests/sqs/run"));
+    let mut script = support::script("tests/sqs/run");
     script.args(arguments).env("PILGRIMAGE_BIN", binary());
     script
 }

@@ -9,7 +9,7 @@ use super::AccessKey;
 use crate::support::caller::{Caller, Reply};
 use crate::support::cluster::Cluster;
 use crate::support::fake_clock::FakeClock;
-use crate::support::{Node, command, wait_until};
+use crate::support::{Node, command, keep_deadlines, wait_until};
 
 async fn start(dir: &Path, clock: &FakeClock, offset: &str) -> (Node, Caller) {
     clock.set(offset);
@@ -56,6 +56,7 @@ async fn an_expired_message_stays_expired_when_the_retention_grows() {
 
 #[tokio::test]
 async fn a_longer_retention_is_refused_while_the_expired_messages_cannot_be_found() {
+    keep_deadlines();
     let mut cluster = Cluster::start_with(&["--replication", "1"]).await;
     let (key, create) = (AccessKey::default(), json!({"QueueName": "q"}));
     key.call(&cluster.caller(0), "CreateQueue", create)

@@ -7,7 +7,7 @@ use pilgrimage::client::{Client, ProduceOptions, Publish, Read};
 use pilgrimage::types::{Code, TopicName, TopicPatch};
 
 use crate::support::cluster::Cluster;
-use crate::support::{Node, wait_until};
+use crate::support::{Node, keep_deadlines, wait_until};
 
 fn orders() -> TopicName {
     "orders".parse().unwrap()
@@ -94,6 +94,7 @@ async fn s3_an_only_copy_whose_directory_is_missing_is_lost_and_whole_again_when
 
 #[tokio::test(flavor = "multi_thread")]
 async fn n3_a_copy_whose_directory_is_missing_does_not_lead_though_it_was_the_last_in_sync() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     let two = TopicPatch {
         partitions: Some(1),

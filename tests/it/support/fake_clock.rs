@@ -21,7 +21,7 @@ impl FakeClock {
         let dirs = std::fs::read_dir("/usr/lib").unwrap().flatten();
         let mut found = dirs.map(|dir| dir.path().join("faketime/libfaketimeMT.so.1"));
         let library = found.find(|library| library.exists());
-        let library = library.expect("libfaketime is not installed: run .ci/run");
+        let library = library.expect("libfaketime is not installed: run .ci/install");
         let mut environment = vec![
             ("LD_PRELOAD", library.display().to_string()),
             ("FAKETIME_TIMESTAMP_FILE", self.0.display().to_string()),

@@ -4,8 +4,10 @@ mod addresses;
 pub mod api;
 pub mod caller;
 pub mod cluster;
+mod deadlines;
 pub mod drill_topic;
 pub mod fake_clock;
+pub mod holds;
 pub mod jobs;
 pub mod kafka;
 pub mod kafka_transactional;
@@ -29,8 +31,11 @@ use std::time::{Duration, Instant};
 use pilgrimage::client::Client;
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::ROOT;
 pub use crate::binary;
 pub use addresses::{own_address, own_port};
+pub use deadlines::keep_deadlines;
+use holds::Held;
 pub use rng::Rng;
 
 /// How long a condition may take before the test fails: generous, since machines are shared.
@@ -39,8 +44,8 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 /// The longest interval of a test node's background tasks, such as retention.
 pub const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Twice the default, so that a node may stall for about two seconds before it is fenced. The end of a process is
-/// noticed at once with any value. A higher one slows the failover from a silent node, and the restart of a whole cluster.
+/// Twice the default, so that a node with deadlines may stall for about two seconds before it is fenced. A higher value
+/// slows the failover from a silent node, and the restart of a whole cluster.
 const ROUND_TRIP_MS: &str = "400";
 
 /// Bounds of the interval between polls. It grows with the wait, since a poll may start a process
@@ -114,6 +119,7 @@ impl Node {
         let mut process = node
             .args(["--listen", listen, "--storage"])
             .arg(storage)
+            .env("TEST_HOLDS", holds::directory(storage))
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
@@ -155,6 +161,7 @@ impl Node {
     /// As [`Self::start_as`], without waiting until the node is ready. Its peer address stays unknown.
     pub fn spawn(mut node: Command, storage: &Path, listen: &str) -> Self {
         node.args(["--listen", listen, "--storage"]).arg(storage);
+        node.env("TEST_HOLDS", holds::directory(storage));
         Self {
             process: node.stdout(Stdio::null()).spawn().unwrap(),
             url: format!("http://{listen}"),
@@ -179,6 +186,13 @@ impl Node {
 
     pub fn storage(&self) -> &Path {
         &self.storage
+    }
+
+    /// Holds a background task by the name that it gives to `wait_while_held`, and waits for the end of its present pass.
+    pub async fn hold(&self, task: &str) -> Held {
+        let held = Held::new(&self.storage, task);
+        held.idle().await;
+        held
     }
 
     /// What the process has read so far, from files and otherwise.
@@ -211,6 +225,10 @@ impl Node {
 
     /// Sends a signal and does not wait for what comes of it.
     pub fn signal(&self, signal: Signal) {
+        assert!(
+            signal != Signal::STOP || deadlines::are_kept(),
+            "the others would wait for a paused node for ever: begin the test with keep_deadlines()"
+        );
         let pid = Pid::from_raw(self.pid().try_into().unwrap()).unwrap();
         kill_process(pid, signal).unwrap();
     }
@@ -251,7 +269,7 @@ impl Drop for Node {
     }
 }
 
-/// The binary, with its state kept inside `dir`. Its nodes tolerate a busy machine, and use [`INTERVAL`].
+/// The binary, with its state kept inside `dir`. Its nodes use [`INTERVAL`], and follow [`keep_deadlines`].
 pub fn command(dir: &Path) -> Command {
     isolated(Command::new(binary()), dir)
 }
@@ -266,11 +284,19 @@ pub fn isolated(mut command: Command, dir: &Path) -> Command {
     }
     command.env("PILGRIMAGE_STATE_DIR", dir.join("state"));
     command.env("PILGRIMAGE_ROUND_TRIP_MS", ROUND_TRIP_MS);
+    deadlines::apply(&mut command);
     command.env(
         "TEST_TUNING",
         format!("interval_ms={}", INTERVAL.as_millis()),
     );
     command
+}
+
+/// A script of the repository, whose nodes follow [`keep_deadlines`].
+pub fn script(path: &str) -> Command {
+    let mut script = Command::new(Path::new(ROOT).join(path));
+    deadlines::apply(&mut script);
+    script
 }
 
 /// A plain HTTP client.

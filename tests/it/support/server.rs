@@ -28,8 +28,15 @@ impl Server {
     }
 
     pub async fn start_with(arguments: &[&str]) -> Self {
+        Self::adjusted(|start| _ = start.args(arguments)).await
+    }
+
+    /// Changes the command before the node starts.
+    pub async fn adjusted(adjust: impl FnOnce(&mut Command)) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let node = start_node(dir.path(), NODE_ID, arguments).await;
+        let mut start = start_command(dir.path(), NODE_ID);
+        adjust(&mut start);
+        let node = Node::start_as(start, &dir.path().join(NODE_ID), "127.0.0.1:0").await;
         let admin = Caller::anonymous(&node);
         let admin = admin.session("admin", ADMIN_PASSWORD).await;
         Self { node, admin, dir }

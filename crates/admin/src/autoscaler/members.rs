@@ -8,6 +8,7 @@ use super::Autoscaling;
 use super::usage::{MeasureUsage, Usage};
 use crate::ClusterError;
 use pilgrimage_core::scaling::Sample;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{BrokerId, COPIES, NodeId, Timestamp, majority_above_two};
 use pilgrimage_metadata::{Command, NodeStatus, TopicEntry};
 use pilgrimage_node::coordinator;
@@ -117,7 +118,7 @@ impl Autoscaling {
             return self.measure_usage().await;
         }
         let request = self.node.peering().ask(id, &MeasureUsage {}, &[]);
-        let response = tokio::time::timeout(REPORT_TIMEOUT, request).await;
+        let response = tokio::time::timeout(tuning::deadline(REPORT_TIMEOUT), request).await;
         response.ok()?.ok()?.0
     }
 }

@@ -10,10 +10,9 @@ use super::withheld::Waits;
 use super::{
     ConsumerHealth, ConsumerKind, ConsumerProblem, HealthState, QueueMetrics, QueueReport, Withheld,
 };
+use crate::tuning;
 use crate::types::{GroupName, Offset, Partition, Priority, TopicId, TopicPartition};
 
-/// How long records may wait without progress, beyond the consumer's usual pause.
-const STALL_MS: u64 = 15_000;
 /// The longest pause that counts as usual. Kafka Connect commits once a minute.
 const USUAL_PAUSE_MAX_MS: u64 = 90_000;
 /// How long a usual pause and a loss are remembered.
@@ -24,6 +23,11 @@ const TREND_MS: u64 = 60_000;
 const TREND_BACKLOG_MIN: u64 = 100;
 /// Older samples say nothing about the present.
 const SAMPLE_AGE_MAX_MS: u64 = 60_000;
+
+/// How long records may wait without progress, beyond the consumer's usual pause.
+fn stall_ms() -> u64 {
+    tuning::chosen("stall_ms", 15_000) as u64
+}
 
 /// Work that advances by itself: one partition of a group, or a whole queue.
 #[derive(Debug, Clone, Default)]
@@ -329,7 +333,8 @@ impl History {
                 let pause = now.saturating_sub(began);
                 if finished == lane.finished {
                     since = began;
-                } else if (self.usual_pause.0.max(STALL_MS)..=USUAL_PAUSE_MAX_MS).contains(&pause) {
+                } else if (self.usual_pause.0.max(stall_ms())..=USUAL_PAUSE_MAX_MS).contains(&pause)
+                {
                     self.usual_pause = (pause, now);
                 }
             }
@@ -350,7 +355,7 @@ impl History {
                 false => (HealthState::NoConsumers, self.usual_pause.0),
             };
             if let Some(&(_, since)) = self.stalls.get(&lane.partition)
-                && since + allowed + STALL_MS <= now
+                && since + allowed + stall_ms() <= now
                 && self
                     .conditions
                     .get(&state)
@@ -375,7 +380,7 @@ impl History {
             .map(|name| (name.clone(), since(name)))
             .collect();
         if let Some(&since) = self.retried.values().min()
-            && since + processing_ms + STALL_MS <= now
+            && since + processing_ms + stall_ms() <= now
             // A message that no worker tries is not failing.
             && !self.conditions.contains_key(&HealthState::NoConsumers)
         {

@@ -21,6 +21,7 @@ use crate::error::ApiError;
 use pilgrimage_broker::Authenticated;
 use pilgrimage_broker::budget::Holder;
 use pilgrimage_core::auth::Operation;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::Outcome;
 
 /// How often a request is checked again while no data flows. Data is checked piece by piece.
@@ -75,7 +76,7 @@ async fn while_allowed(
 ) -> Response<Body> {
     let revoked = async {
         loop {
-            tokio::time::sleep(RECHECK_INTERVAL).await;
+            tokio::time::sleep(tuning::interval(RECHECK_INTERVAL)).await;
             if let Err(error) = recheck(user) {
                 return error;
             }
@@ -135,7 +136,7 @@ impl Watched {
     /// Waits until the next check is due, and makes it.
     fn poll_recheck(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         let timer = self.timer.get_or_insert_with(|| {
-            let recheck_at = Instant::now() + RECHECK_INTERVAL;
+            let recheck_at = Instant::now() + tuning::interval(RECHECK_INTERVAL);
             let at = self
                 .resume_at
                 .map_or(recheck_at, |resume_at| resume_at.min(recheck_at));

@@ -13,6 +13,7 @@ use self::charts::Charts;
 use super::Consumers;
 use crate::QueuePartition;
 use pilgrimage_api::v1::{GroupHistory, GroupPoint, QueueHistory, QueuePoint};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{GroupName, Offset};
 use pilgrimage_node::node::rpc::ask;
 
@@ -118,8 +119,10 @@ impl Consumers {
             .filter(|it| it.status.is_live() && it.id != node.id());
         let peers = Vec::from_iter(peers.map(|it| it.id));
         let requests = peers.into_iter().map(|peer| async move {
-            let response =
-                tokio::time::timeout(PEER_TIMEOUT, node.peering().ask(peer, request, &[]));
+            let response = tokio::time::timeout(
+                tuning::deadline(PEER_TIMEOUT),
+                node.peering().ask(peer, request, &[]),
+            );
             Some(response.await.ok()?.ok()?.0)
         });
         let responses = join_all(requests).await.into_iter().flatten();

@@ -12,6 +12,7 @@ use crate::groups::offsets::AT_ONCE;
 use pilgrimage_core::health::{Sample, Withheld};
 use pilgrimage_core::record::{Header, TransactionTag};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::Offset;
 use pilgrimage_node::node::rpc::{Ask, NotLeader, PartitionKey, ask};
 use pilgrimage_node::partition::PartitionHandle;
@@ -43,7 +44,7 @@ impl Consumers {
         }
         let requests = Vec::from_iter(keys.into_iter().map(|key| self.find_withheld(key)));
         let responses = stream::iter(requests).buffer_unordered(AT_ONCE);
-        let responses = responses.take_until(tokio::time::sleep(TIMEOUT));
+        let responses = responses.take_until(tokio::time::sleep(tuning::deadline(TIMEOUT)));
         let responses: Vec<_> = responses.collect().await;
         let found: BTreeMap<_, _> = responses.into_iter().flatten().collect();
         for sample in samples {

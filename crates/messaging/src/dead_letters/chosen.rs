@@ -20,6 +20,7 @@ use crate::{FetchError, GroupError};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::{QUEUE_DISCARDED, QUEUE_REDRIVEN};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
 use pilgrimage_engine::group::{
     Group, Offsets, REDRIVE, REMOVED_RUNS, forget_letters_from, remove_letters,
@@ -184,7 +185,9 @@ impl DeadLetters {
             let fences = letters.iter();
             let fences =
                 Vec::from_iter(fences.map(|it| self.fence_redrive(queue, from, it.0, &it.1)));
-            let Ok(Ok(found)) = timeout(FENCE_TIMEOUT, try_join_all(fences)).await else {
+            let Ok(Ok(found)) =
+                timeout(tuning::deadline(FENCE_TIMEOUT), try_join_all(fences)).await
+            else {
                 break;
             };
             let found = letters.iter().zip(found).filter(|(_, is_sent)| *is_sent);

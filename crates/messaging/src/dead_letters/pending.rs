@@ -9,6 +9,7 @@ use super::DeadLetters;
 use crate::groups::offsets::AT_ONCE;
 use crate::queues::QueuePartition;
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{GroupName, TopicName};
 
 /// How long an unavailable dead-letter topic may delay a description.
@@ -22,7 +23,7 @@ impl DeadLetters {
         &self,
         queues: Vec<(&GroupName, Option<TopicName>, &[QueuePartition])>,
     ) -> Vec<Option<u64>> {
-        let deadline = Instant::now() + COUNT_TIMEOUT;
+        let deadline = Instant::now() + tuning::deadline(COUNT_TIMEOUT);
         let counts = Vec::from_iter(
             queues
                 .into_iter()

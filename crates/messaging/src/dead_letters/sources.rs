@@ -14,7 +14,7 @@ use crate::GroupError;
 use crate::coordinators::coordinator_request;
 use crate::queues::results::records::results_topic;
 use pilgrimage_core::auth::LetterSources;
-use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tasks::{boxed, wait_while_held};
 use pilgrimage_core::types::{Capability, GroupName, TopicName};
 use pilgrimage_metadata::Catalog;
 use pilgrimage_node::node::{CatalogError, Topic, TopicError};
@@ -130,6 +130,7 @@ pub(crate) async fn note_earlier(weak: Weak<DeadLetters>) {
     let noting = async {
         loop {
             tokio::time::sleep(RETRY_INTERVAL).await;
+            wait_while_held("letter-sources").await;
             let Some(letters) = weak.upgrade() else {
                 return;
             };

@@ -13,6 +13,7 @@ use super::requests::{Commit, DescribeGroup, Forget, Leave};
 use crate::coordinators::error::Denial;
 use crate::{FetchError, From, GroupError};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
 use pilgrimage_engine::group::{self, MemberId, Offsets};
 use pilgrimage_metadata::View;
@@ -210,7 +211,7 @@ impl Groups {
             let there =
                 self.reader
                     .resolve(&place.topic, place.partition, From::Offset(place.offset));
-            match tokio::time::timeout(END, there).await {
+            match tokio::time::timeout(tuning::deadline(END), there).await {
                 Ok(Err(error @ FetchError::OutOfRange { .. })) => Err(GroupError::Fetch(error)),
                 // What nobody can tell now is no reason to lose what was finished.
                 _ => Ok(()),

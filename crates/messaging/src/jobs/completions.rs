@@ -21,6 +21,7 @@ use crate::write::validate;
 use pilgrimage_api::v1::JobId;
 use pilgrimage_core::record::partition_for_key;
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Capability, Code, GroupName, Partition, TopicName};
 use pilgrimage_engine::queue::{Action, Token};
 use pilgrimage_node::node::{Claim, Topic};
@@ -288,7 +289,7 @@ impl Jobs {
             let error = match outage {
                 Outage::Refuses => {
                     let check = self.transactions.check_takes(topic, partition, claim);
-                    match timeout(LEADER_TIMEOUT, check).await {
+                    match timeout(tuning::deadline(LEADER_TIMEOUT), check).await {
                         Ok(checked) => shared(checked.err()?),
                         Err(_) => Arc::new(JobError::NoLeader(topic.name_of(partition))),
                     }

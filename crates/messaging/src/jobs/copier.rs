@@ -17,6 +17,7 @@ use crate::transactions::completion::decided_topic;
 use crate::{GroupError, ProduceError};
 use pilgrimage_core::record::PartOf;
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::tuning::threshold;
 use pilgrimage_core::types::{Acks, GroupName, Partition, TopicName};
 use pilgrimage_node::coordinator::{Context, Coordinator};
@@ -203,7 +204,9 @@ impl Jobs {
             .as_str()
             .strip_suffix(pilgrimage_api::v1::RESULTS_SUFFIX);
         if let Some(Ok(queue)) = queue.map(str::parse) {
-            let _ = self.await_copies((&queue, topic), None, READ_TIMEOUT).await;
+            let _ = self
+                .await_copies((&queue, topic), None, tuning::deadline(READ_TIMEOUT))
+                .await;
         }
     }
 

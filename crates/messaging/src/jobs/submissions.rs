@@ -8,6 +8,7 @@ use crate::queues::Presence;
 use crate::{Authenticated, GroupError};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Capability, GroupName, TopicName};
 
 /// How long a submission waits to learn its queue's topics from a coordinator on this node, which can only be busy.
@@ -16,10 +17,10 @@ const LOCAL_PRESENCE_TIMEOUT: Duration = Duration::from_secs(5);
 impl Jobs {
     /// How long a submission waits for its queue's coordinator.
     pub(super) fn patience(&self, queue: &GroupName) -> Duration {
-        match self.coordinators.is_here(queue) {
+        tuning::deadline(match self.coordinators.is_here(queue) {
             true => LOCAL_PRESENCE_TIMEOUT,
             false => self.node.options().cluster.round_trip.get() * 5 / 2,
-        }
+        })
     }
 
     /// Refuses a topic whose records the queue would never run, and creates a missing queue. `user` may write the topic.

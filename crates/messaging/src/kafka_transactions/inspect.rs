@@ -12,6 +12,7 @@ use pilgrimage_api::v1::{KafkaTransaction, KafkaTransactionList, KafkaTransactio
 use pilgrimage_core::record::Decision;
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::transaction::{Phase, TransactionalId, hash_id};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Code, Partition, kafka_group_id};
 use pilgrimage_node::coordinator::Lost;
 
@@ -101,7 +102,7 @@ impl KafkaTransactions {
         {
             let list = |index| {
                 tokio::time::timeout(
-                    LIST_TIMEOUT,
+                    tuning::deadline(LIST_TIMEOUT),
                     self.coordinators
                         .request_at(&topic, Partition(index), ListActive(LISTED)),
                 )

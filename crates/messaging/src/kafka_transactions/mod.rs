@@ -20,6 +20,7 @@ use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::transaction::{
     ID_BYTES, Init, Participants, ProducerEpoch, Refusal, TransactionalId, hash_id,
 };
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{NodeId, Partition};
 use pilgrimage_node::coordinator::{Context, Lost};
 use pilgrimage_node::node::{Node, Site, Topic};
@@ -152,7 +153,11 @@ impl KafkaTransactions {
         };
         let (response, ending) = self.run(id, work).await?;
         if let Some(ending) = ending {
-            let _ = tokio::time::timeout(COMPLETION_WAIT, self.complete(ending).cancelled()).await;
+            let _ = tokio::time::timeout(
+                tuning::deadline(COMPLETION_WAIT),
+                self.complete(ending).cancelled(),
+            )
+            .await;
         }
         Ok(response.unwrap_or(Err(Refusal::UnknownProducer))?)
     }

@@ -10,6 +10,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use super::KafkaTransactions;
 use super::requests::{DecideOrphan, EndOffsets};
 use pilgrimage_core::record::{Decision, TransactionKey};
+use pilgrimage_core::tasks::wait_while_held;
 use pilgrimage_core::transaction::OpenTransaction;
 use pilgrimage_core::tuning;
 use pilgrimage_core::types::GroupName;
@@ -39,6 +40,7 @@ pub(crate) async fn run(transactions: Weak<KafkaTransactions>) {
         let mut seen = BTreeSet::new();
         loop {
             tokio::time::sleep(tuning::interval(INTERVAL)).await;
+            wait_while_held("orphans").await;
             let Some(this) = transactions.upgrade() else {
                 return;
             };

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use crate::{FetchError, LedPartition, LocalTopic, LocalTopics};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{LeaderEpoch, NodeId, Offset, Partition};
 use pilgrimage_metadata::View;
 use pilgrimage_node::node::RouteError;
@@ -86,7 +87,7 @@ impl LedPartition {
     pub async fn is_behind_leader(&self) -> bool {
         let name = self.name();
         let bounds = Box::pin(self.local.reader.bounds(&name.topic, name.partition));
-        let bounds = tokio::time::timeout(LEADER_TIMEOUT, bounds).await;
+        let bounds = tokio::time::timeout(tuning::deadline(LEADER_TIMEOUT), bounds).await;
         !matches!(bounds, Ok(Ok((_, end))) if end <= self.last_stable_offset())
     }
 

@@ -10,6 +10,7 @@ use super::outcomes::queue_limits;
 use super::{Books, Creator, NoRoom, Objects, Purpose};
 use pilgrimage_account::objects::{Source, Tally};
 use pilgrimage_account::{Charge, Meter};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{GroupName, Partition, TopicName};
 use pilgrimage_engine::group::{self, Group, Topics, footprint};
@@ -179,7 +180,7 @@ impl Objects {
             let objects = self.clone();
             let count =
                 coordinator.begin(move |context| objects.count_subjects(partition, context));
-            tokio::time::timeout(COUNT_TIMEOUT, count)
+            tokio::time::timeout(tuning::deadline(COUNT_TIMEOUT), count)
         });
         if !(join_all(counts).await.iter()).all(|count| matches!(count, Ok(Ok(_)))) {
             self.touch();

@@ -16,6 +16,7 @@ use super::entries::{EntryCost, EntryCosts};
 use super::{Books, Creator, NoRoom, Objects, Purpose, creator};
 use pilgrimage_account::objects::{Source, Tally};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::memory::cost;
 use pilgrimage_core::types::{NodeId, TopicName};
 use pilgrimage_metadata::{Catalog, CatalogEntry, TopicEntry, View};
@@ -313,7 +314,8 @@ impl Objects {
             // Read first, because a later process of the node may have a limit.
             let incarnation = self.node.view().node(*node).map(|it| it.incarnation);
             let asked = self.node.peering().ask(*node, reserve, &[]);
-            if let Ok(Ok((response, _))) = tokio::time::timeout(REQUEST_TIMEOUT, asked).await
+            if let Ok(Ok((response, _))) =
+                tokio::time::timeout(tuning::deadline(REQUEST_TIMEOUT), asked).await
                 && !response?.has_limit
             {
                 self.unlimited.rcu(|known| {

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::Queues;
 use crate::coordinators::coordinator_request;
+use pilgrimage_core::tasks::wait_while_held;
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId};
 use pilgrimage_engine::queue::Position;
 
@@ -66,6 +67,7 @@ pub(crate) async fn run(weak: Weak<Queues>) {
             if !has_more {
                 tokio::time::sleep(if slow.is_empty() { INTERVAL } else { SLOW_TURN }).await;
             }
+            wait_while_held("queue-scans").await;
             let Some(queues) = weak.upgrade() else { return };
             has_more = scan_each(&queues, &mut slow).await;
             queues.reminder_topics.report_misplaced().await;

@@ -18,7 +18,7 @@ use super::{QueuePartition, find, keep};
 use crate::coordinators::{Coordinators, coordinator_request};
 use crate::groups::offsets::AT_ONCE;
 use crate::read::Reader;
-use pilgrimage_core::tuning::threshold;
+use pilgrimage_core::tuning::{self, threshold};
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
 use pilgrimage_engine::queue::{Position, Ranges, Standing};
 use pilgrimage_node::node::Node;
@@ -174,7 +174,7 @@ impl Backlogs {
     /// Counts deleted messages as expired and scheduled ones as delayed. Where a node does not respond
     /// in time, or is too old to know the request, the coordinator's counts remain.
     pub(crate) async fn correct(&self, backlogs: &mut [Backlog]) {
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + tuning::deadline(TIMEOUT);
         let mut expiries = Vec::new();
         for backlog in backlogs.iter_mut() {
             if !backlog.trimmed.is_empty() {
@@ -291,7 +291,7 @@ impl Backlogs {
         let allowance = Allowance {
             bytes: ask.max_bytes.min(SCAN_BYTES),
             partitions,
-            deadline: Instant::now() + SUMMARY_TIME / partitions as u32,
+            deadline: Instant::now() + tuning::deadline(SUMMARY_TIME) / partitions as u32,
         };
         let selection = Selection {
             queue: ask.queue,

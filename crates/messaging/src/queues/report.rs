@@ -14,6 +14,7 @@ use crate::GroupError;
 use crate::coordinators::coordinator_request;
 use pilgrimage_core::health::{QueueReport, QueueTotals};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{GroupName, Partition, TopicId, TopicName};
 use pilgrimage_engine::queue::DueMessages;
 
@@ -88,7 +89,7 @@ impl Queues {
         };
         if self.coordinators.has_groups() {
             // The messages that it has not read count as runnable.
-            let _ = timeout(READ_TIMEOUT, reading).await;
+            let _ = timeout(tuning::deadline(READ_TIMEOUT), reading).await;
         }
     }
 
@@ -96,7 +97,7 @@ impl Queues {
     #[boxed]
     pub async fn letter_topics(&self) -> (BTreeMap<GroupName, TopicName>, bool) {
         let listing = self.coordinators.request_all(ListLetterTopics {});
-        match timeout(LIST_TIMEOUT, listing).await {
+        match timeout(tuning::deadline(LIST_TIMEOUT), listing).await {
             Ok(listed) => (listed.all.into_iter().collect(), listed.missing.is_none()),
             Err(_) => (BTreeMap::new(), false),
         }
@@ -129,7 +130,10 @@ impl Queues {
         let reads = stream::iter(reads)
             .buffer_unordered(AT_ONCE)
             .collect::<Vec<_>>();
-        let (times, now) = (timeout(READ_TIMEOUT, reads).await, self.node.now());
+        let (times, now) = (
+            timeout(tuning::deadline(READ_TIMEOUT), reads).await,
+            self.node.now(),
+        );
         // A partition has no time if workers have emptied it since the description.
         let oldest_ms = times.ok().and_then(|times| {
             let first = times.into_iter().flatten().min();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quick_cache::sync::Cache;
 
 use pilgrimage_core::record::Header;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::memory::MemoryPlan;
 use pilgrimage_core::types::{Offset, Timestamp};
 use pilgrimage_node::node::rpc::PartitionKey;
@@ -38,7 +39,9 @@ impl AppendTimes {
             _ => {
                 let read = handle.read(offset, 1);
                 let batch = match offset < handle.reader().log_start() {
-                    true => tokio::time::timeout(COLD_TIMEOUT, read).await.ok()?,
+                    true => tokio::time::timeout(tuning::deadline(COLD_TIMEOUT), read)
+                        .await
+                        .ok()?,
                     false => read.await,
                 };
                 let time = Header::parse(&batch.ok()?).ok()?.append_time;

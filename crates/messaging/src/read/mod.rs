@@ -48,6 +48,7 @@ use crate::budget::{Budgets, Decompression, ReadBudget};
 use crate::coordinators::Coordinators;
 use pilgrimage_core::record::Header;
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{
     Durability, FetchPosition, LeaderEpoch, Offset, Partition, Timestamp, TopicName, TopicPartition,
 };
@@ -436,7 +437,7 @@ impl Reader {
         if handle.reader().last_stable_offset() <= from && !handle.role().caught_up {
             let mut roles = handle.roles();
             let settled = roles.wait_for(|role| role.caught_up || !role.leads);
-            let _ = tokio::time::timeout(SETTLING, settled).await;
+            let _ = tokio::time::timeout(tuning::deadline(SETTLING), settled).await;
             let role = handle.role();
             if !role.leads {
                 return Err(NotLeader {
@@ -478,7 +479,10 @@ impl Reader {
         if record.is_some_and(|record| record.replicas.len() == 1) {
             return Ok(Ok(()));
         }
-        let confirmed = tokio::time::timeout(node.confirm_timeout(), node.confirm_end(handle));
+        let confirmed = tokio::time::timeout(
+            tuning::deadline(node.confirm_timeout()),
+            node.confirm_end(handle),
+        );
         confirmed
             .await
             .unwrap_or(Ok(Err(RouteError::EndUnknown { partition })))

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::Reader;
 use pilgrimage_core::record::{Header, cut_at};
 use pilgrimage_core::tasks::{boxed, bulk};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::Offset;
 use pilgrimage_node::partition::PartitionHandle;
 use pilgrimage_storage::ReadError;
@@ -55,7 +56,8 @@ impl Reader {
             return false;
         }
         let round = async { self.node.next_round().await.await };
-        let is_current = tokio::time::timeout(CATCH_UP_TIMEOUT, round).await == Ok(Ok(()));
+        let is_current =
+            tokio::time::timeout(tuning::deadline(CATCH_UP_TIMEOUT), round).await == Ok(Ok(()));
         if !is_current {
             *self.catch_ups.failed_at() = Some(Instant::now());
         }

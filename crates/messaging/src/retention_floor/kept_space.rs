@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::{RetentionFloor, Survey, key_of};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Capability, Offset};
 use pilgrimage_node::node::rpc::ask;
 use pilgrimage_node::node::{Held, HeldTopic, Holder, Node, Topic, name_of};
@@ -144,7 +145,11 @@ impl RetentionFloor {
         nodes.remove(&self.node.id());
         let each = Vec::from_iter(nodes.into_iter().map(|node| async move {
             let response = self.node.peering().ask(node, &FindExcess, &[]);
-            let held = timeout(PEER_TIMEOUT, response).await.ok()?.ok()?.0?;
+            let held = timeout(tuning::deadline(PEER_TIMEOUT), response)
+                .await
+                .ok()?
+                .ok()?
+                .0?;
             Some((name_of(view, node), held))
         }));
         join_all(each).await.into_iter().flatten().collect()

@@ -27,6 +27,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::coordinators::Coordinators;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{
     CleanupPolicy, CleanupSettings, LeaderEpoch, NodeId, Offset, Partition, PartitionRecord,
     Timestamp, TopicConfig, TopicId, TopicName, TopicSettings,
@@ -156,7 +157,7 @@ fn with_newer_record(
 /// How the partitions stand that are led here.
 async fn led_here(topic: &Topic) -> Vec<PartitionStatus> {
     let mut led = Vec::new();
-    let until = Instant::now() + SETTLING;
+    let until = Instant::now() + tuning::deadline(SETTLING);
     for (index, place) in topic.partitions.iter().enumerate() {
         let Some(handle) = place.hosted.as_ref().filter(|handle| handle.role().leads) else {
             continue;
@@ -291,7 +292,7 @@ impl Topics {
 
     /// How all partitions of these topics stand, as their leaders say.
     async fn statuses(&self, topics: &[Arc<Topic>]) -> Vec<Vec<PartitionStatus>> {
-        let until = Instant::now() + SETTLING;
+        let until = Instant::now() + tuning::deadline(SETTLING);
         let mut heard = self.heard_of(topics).await;
         // Who has just been made a leader may not have heard of that.
         let lacks = |heard: &Statuses| {
@@ -345,7 +346,7 @@ impl Topics {
             let describe = Describe { topics };
             let asked = self.node.peering().ask(node, &describe, &[]);
             // Who does not say how its partitions stand is shown so.
-            match tokio::time::timeout(DESCRIBE, asked).await {
+            match tokio::time::timeout(tuning::deadline(DESCRIBE), asked).await {
                 Ok(Ok((led, _))) => led,
                 _ => Vec::new(),
             }

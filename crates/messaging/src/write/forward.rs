@@ -21,6 +21,7 @@ use crate::ProduceError;
 use crate::budget::{Budget, Exhausted};
 use pilgrimage_cluster::{Body, Lane, Peer, body_of, decode};
 use pilgrimage_core::record::partition_for_key;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::memory::MemoryPlan;
 use pilgrimage_core::types::{NodeId, Partition, TopicName, TopicPartition};
 use pilgrimage_metadata::NodeStatus;
@@ -180,13 +181,17 @@ impl Writer {
         topic: &Arc<Topic>,
         partition: Partition,
     ) -> Option<NodeId> {
-        let until = Instant::now() + LEADER;
+        let until = Instant::now() + tuning::deadline(LEADER);
         while Instant::now() < until {
             let Ok(Site::There(node)) = self.node.site(topic, partition).await else {
                 return None;
             };
             let peer = self.node.peering().peer(node)?;
-            if peer.connect(Lane::Bulk, CONNECT).await.is_ok() {
+            if peer
+                .connect(Lane::Bulk, tuning::deadline(CONNECT))
+                .await
+                .is_ok()
+            {
                 return Some(node);
             }
             tokio::time::sleep(AGAIN).await;
@@ -293,7 +298,7 @@ pub(super) async fn hear_out<R: DeserializeOwned>(
         }
     };
     // If it takes longer, the request is judged by what is known here.
-    let _ = tokio::time::timeout(CATCH_UP, caught_up).await;
+    let _ = tokio::time::timeout(tuning::deadline(CATCH_UP), caught_up).await;
     writer.node.settle().await;
     Ok(request)
 }

@@ -14,6 +14,7 @@ use pilgrimage_core::record::{
     Extension, Fingerprint, Key, Producer, Record, Sent, TraceContext, hash_key,
 };
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{
     Acks, Offset, Outcome, Partition, Timestamp, TopicName, TopicPartition, limits,
 };
@@ -208,7 +209,7 @@ impl Writer {
                 // Who waited may have had enough.
                 let _ = done.send(());
             });
-            let _ = tokio::time::timeout(KEYS, read).await;
+            let _ = tokio::time::timeout(tuning::deadline(KEYS), read).await;
         }
         if self.replicas.keys().is_reused(topic.entry.id, key) {
             let partition = topic.name_of(Partition(0));

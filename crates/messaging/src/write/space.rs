@@ -13,6 +13,7 @@ use super::{AppendFailed, Writer};
 use crate::ProduceError;
 use crate::objects::nearly_reached;
 use pilgrimage_core::record::{Header, Mark, TransactionTag};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::memory::Pressure;
 use pilgrimage_core::types::{Acks, Capability, Partition, TopicId};
 use pilgrimage_node::node::{Claim, Topic, TopicError, name_of};
@@ -104,7 +105,7 @@ impl Writer {
         let probe = AppendRequest { batches, expected };
         let probing = self.append_routed(topic, partition, probe, Acks::Leader, claim);
         let limit = if has_room {
-            PROBE_TIMEOUT
+            tuning::deadline(PROBE_TIMEOUT)
         } else {
             Duration::MAX
         };

@@ -1,6 +1,7 @@
 //! Applies the [`ElectionTimer`] to openraft, whose own timeouts are fixed (PROTOCOL M10, M11).
 
 use std::sync::Weak;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,11 +16,14 @@ use super::wire::Candidacy;
 use super::{HandleError, RaftRpc, Types, decode, encode};
 use crate::store::Inner;
 use pilgrimage_core::replication::election::{ElectionTimer, Observation};
+use pilgrimage_core::tuning;
 
 /// This voter's timer, with the origin of its clock.
 pub(crate) struct Elections {
     timer: watch::Sender<ElectionTimer>,
     origin: Instant,
+    /// The last term whose leader's process is known to have ended.
+    ended_term: AtomicU64,
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -31,7 +35,19 @@ impl Elections {
         Self {
             timer: watch::Sender::new(ElectionTimer::new(millis(lease))),
             origin: Instant::now(),
+            ended_term: AtomicU64::new(0),
         }
+    }
+
+    pub(crate) fn note_end_of_leader(&self, term: u64) {
+        self.ended_term.fetch_max(term, Ordering::Relaxed);
+    }
+
+    /// In a test without deadlines, a voter waits for a silent leader until that leader's process has ended.
+    fn waits_for_leader(&self, seen: Observation) -> bool {
+        !tuning::has_deadlines()
+            && seen.leader_contact_ms.is_some()
+            && self.ended_term.load(Ordering::Relaxed) < seen.term
     }
 
     /// Returns when the timer expires.
@@ -39,6 +55,9 @@ impl Elections {
         let (now_ms, random) = (millis(self.origin.elapsed()), rand::random);
         self.timer
             .send_modify(|timer| timer.observe(seen, now_ms, random));
+        if self.waits_for_leader(seen) {
+            return None;
+        }
         let expires_ms = self.timer.borrow().expires_at()?;
         self.origin.checked_add(Duration::from_millis(expires_ms))
     }

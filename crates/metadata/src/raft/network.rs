@@ -26,6 +26,7 @@ use super::machine::Machine;
 use super::snapshot::Meta;
 use super::wire::{AppendResponse, Candidacy};
 use super::{Types, Vote};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::NodeId;
 
 /// An eighth of 2 Mbit/s, since records share the link.
@@ -94,7 +95,8 @@ impl RaftRpc {
             Self::Snapshot | Self::Vote => 60,
             _ => 10,
         };
-        Duration::from_secs(seconds + (bytes / SLOWEST_BYTES_PER_SECOND) as u64)
+        let transfer = (bytes / SLOWEST_BYTES_PER_SECOND) as u64;
+        tuning::deadline(Duration::from_secs(seconds + transfer))
     }
 
     /// The one of that name.

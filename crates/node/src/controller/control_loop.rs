@@ -21,6 +21,7 @@ use crate::node::rpc::Peering;
 use crate::node::{Node, is_active};
 use crate::partition;
 use pilgrimage_cluster::{Lane, Link, Live, Probe};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Incarnation, NodeId, PartitionRecord, RoundTrip};
 use pilgrimage_metadata::{Applied, ApplyError, Command, NodeStatus, Store, View};
 
@@ -38,7 +39,7 @@ const LOOK: Duration = Duration::from_millis(50);
 
 /// How long a probe may take (E4).
 pub(super) fn probe_patience(local: &Node) -> Duration {
-    local.options().cluster.round_trip.get() * 3 / 4
+    tuning::deadline(local.options().cluster.round_trip.get() * 3 / 4)
 }
 
 /// Works whenever this node leads the metadata.

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Incarnation, NodeId, RoundTrip};
 
 /// Milliseconds on the controller's monotonic clock.
@@ -32,8 +33,8 @@ impl Patience {
         Self {
             suspect: 3 * round_trip.get().as_millis() as Millis,
             probes: 3,
-            silence: 5_000,
-            start: 30_000,
+            silence: tuning::deadline_ms(5_000),
+            start: tuning::deadline_ms(30_000),
             flaps: 3,
         }
     }
@@ -172,7 +173,7 @@ impl Detector {
             // A node that takes no more connections just now goes on giving signs of life.
             Probed::Unclear => {
                 let silent = self.looked.unwrap_or(0).saturating_sub(watched.heard);
-                watched.failed_probes += u32::from(UNCLEAR <= silent);
+                watched.failed_probes += u32::from(tuning::deadline_ms(UNCLEAR) <= silent);
             }
         }
     }
@@ -242,12 +243,13 @@ impl Detector {
 
     /// Whether the controller itself cannot be reached: most nodes respond to its pings, and send no heartbeats.
     pub(super) fn is_deaf(&self, known: &[Known], now: Millis) -> bool {
+        let timeout = tuning::deadline_ms(2 * self.patience.suspect);
         are_most(known, |node| {
             let heard = self
                 .nodes
                 .get(&node.id)
                 .map_or(now, |watched| watched.heard);
-            node.missed_pings == Some(0) && 2 * self.patience.suspect < now.saturating_sub(heard)
+            node.missed_pings == Some(0) && timeout < now.saturating_sub(heard)
         })
     }
 

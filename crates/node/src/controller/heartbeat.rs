@@ -14,6 +14,7 @@ use super::leader_health::Report;
 use super::peer_probe::{self, Missed, Pace};
 use crate::node::rpc::ask;
 use crate::node::{Fatal, Node, SharedTime, note_older};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Incarnation, NodeId, Timestamp};
 use pilgrimage_metadata::level::Levels;
 
@@ -209,7 +210,7 @@ impl Controller {
         if to == local.id() {
             return Some(self.heard(&beat));
         }
-        let timeout = local.options().cluster.round_trip.get() * 5 / 2;
+        let timeout = tuning::deadline(local.options().cluster.round_trip.get() * 5 / 2);
         let response = tokio::time::timeout(timeout, local.peering().ask(to, &beat, &[]));
         let (answer, _) = response.await.ok()?.ok()?;
         match answer {

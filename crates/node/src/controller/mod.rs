@@ -33,6 +33,7 @@ use self::control_loop::News;
 use self::readiness::Readiness;
 use crate::node::Node;
 use crate::replica::Replicas;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{NodeId, Partition, TopicName};
 
 /// How long the control loop may take to report its view of the nodes.
@@ -98,7 +99,7 @@ impl Controller {
         let (reply, response) = oneshot::channel();
         // A controller that is far behind reports nothing.
         let _ = self.news.try_send(News::Silences(reply));
-        let response = tokio::time::timeout(SILENCES_TIMEOUT, response).await;
+        let response = tokio::time::timeout(tuning::deadline(SILENCES_TIMEOUT), response).await;
         response.ok().and_then(Result::ok).unwrap_or_default()
     }
 }

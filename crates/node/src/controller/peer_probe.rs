@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::node::Node;
 use pilgrimage_core::telemetry::Stats;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Incarnation, NodeId};
 use pilgrimage_metadata::View;
 
@@ -63,8 +64,12 @@ pub(super) async fn run(local: Arc<Node>, shown: watch::Sender<Missed>) {
                 responds.await.then_some((process, is_padded))
             });
         }
-        let end = Instant::now() + interval;
+        let began = Instant::now();
         loop {
+            let length = match pings.is_empty() {
+                true => interval,
+                false => tuning::deadline(interval),
+            };
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -73,7 +78,7 @@ pub(super) async fn run(local: Arc<Node>, shown: watch::Sender<Missed>) {
                     silent.remove(&process);
                     shown.send_modify(|missed| *missed.entry(process).or_default() = 0);
                 },
-                () = tokio::time::sleep_until(end) => break,
+                () = tokio::time::sleep_until(began + length) => break,
             }
         }
         proven.retain(|process| !silent.contains(process));

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::Controller;
 use super::heartbeat::{Heartbeat, HeartbeatAnswer};
+use pilgrimage_core::tuning;
 
 /// How long a starting node waits for the controller's time.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,7 +34,7 @@ impl Controller {
 
     /// Ends the hold on deletion by age in the whole cluster. False if no controller responds.
     pub async fn end_hold(&self) -> bool {
-        let deadline = Instant::now() + END_HOLD_TIMEOUT;
+        let deadline = Instant::now() + tuning::deadline(END_HOLD_TIMEOUT);
         while Instant::now() < deadline {
             match self.request_time(true).await {
                 None | Some(HeartbeatAnswer::NotController(_)) => {

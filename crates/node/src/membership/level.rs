@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::node::rpc::{Ask, ask};
 use crate::node::{CatalogError, Node};
 use pilgrimage_cluster::{PeerError, body_of, decode};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Capability, NodeId};
 use pilgrimage_metadata::Catalog;
 use pilgrimage_metadata::level::{self, Levels};
@@ -39,7 +40,12 @@ async fn of_node(local: &Node, id: NodeId) -> Option<Levels> {
     }
     let (peer, body) = (local.peering().peer(id)?, body_of(&GetLevels {}, &[]).ok()?);
     match peer
-        .call(GetLevels::LANE, GetLevels::PATH, body, REQUEST_TIMEOUT)
+        .call(
+            GetLevels::LANE,
+            GetLevels::PATH,
+            body,
+            tuning::deadline(REQUEST_TIMEOUT),
+        )
         .await
     {
         Ok(response) => Some(decode(response).ok()?.0),

@@ -11,6 +11,7 @@ use crate::node::{Fatal, OpenError, Past, blocking, copy_marker, is_whole, note_
 use crate::partition;
 use crate::tier::IS_OUTDATED;
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::NodeId;
 use pilgrimage_metadata::{Applied, ApplyError, Command, Loss, Registration, Rejected};
 
@@ -180,7 +181,7 @@ impl Membership {
                 () = quorum_loss::nobody_decides(&self.node) => false,
             }
         };
-        if tokio::time::timeout(LEAVE, left).await == Ok(true) {
+        if tokio::time::timeout(tuning::deadline(LEAVE), left).await == Ok(true) {
             // A node that has not heard of it would still forward requests here.
             let _ = tokio::time::timeout(LEAVE, self.node.catch_up_all()).await;
         } else {

@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use super::{Node, TopicError};
 use pilgrimage_core::auth::AuthError;
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Capability, Code, LevelTooLow};
 use pilgrimage_metadata::{ApplyError, Catalog, CatalogEdit, CatalogEntry};
 
@@ -98,7 +99,7 @@ impl Node {
 
     async fn confirm_within(&self, timeout: Duration) -> bool {
         let round = async { self.next_round().await.await };
-        tokio::time::timeout(timeout, round).await == Ok(Ok(()))
+        tokio::time::timeout(tuning::deadline(timeout), round).await == Ok(Ok(()))
     }
 
     /// Makes [`edit_catalog`](Self::edit_catalog) ask `check` from now on. Only the first call counts.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::Node;
 use super::rpc::ask;
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::NodeId;
 
 /// Longer than the controller takes to declare a node offline.
@@ -35,7 +36,10 @@ impl Node {
         let view = self.view();
         let others = view.nodes().filter(|other| other.id != self.id());
         let waits = others.map(|other| async move {
-            let waited = tokio::time::timeout(CATCH_UP_TIMEOUT, self.catch_up_one(other.id));
+            let waited = tokio::time::timeout(
+                tuning::deadline(CATCH_UP_TIMEOUT),
+                self.catch_up_one(other.id),
+            );
             waited.await.map_err(|_| other.name.to_string())
         });
         let waits: Vec<_> = waits.collect();

@@ -1,6 +1,7 @@
 //! What heartbeats show of this node's metadata: whether it is current, behind, or cut off (PROTOCOL N11).
 #![allow(missing_docs, reason = "exported only to our other crates")]
 
+use pilgrimage_core::tuning;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -60,13 +61,13 @@ impl History {
     }
 
     fn problem(&self, now: Instant) -> Option<&'static str> {
-        if self.reached + READY_FOR <= now {
+        if self.reached + tuning::deadline(READY_FOR) <= now {
             Some("the node has not reached a controller for 10 s")
-        } else if self.is_behind_for(READY_FOR, now) {
+        } else if self.is_behind_for(tuning::deadline(READY_FOR), now) {
             Some(
                 "the node's metadata has been behind the controller's for 10 s: check that other nodes reach its peer port",
             )
-        } else if self.live + READY_FOR <= now {
+        } else if self.live + tuning::deadline(READY_FOR) <= now {
             Some("the node has been fenced for 10 s: check that other nodes reach its peer port")
         } else {
             None
@@ -108,7 +109,7 @@ impl Contact {
         if is_live {
             history.live = now;
         }
-        let is_behind = applied.is_none() || history.is_behind_for(MAX_LAG, now);
+        let is_behind = applied.is_none() || history.is_behind_for(tuning::deadline(MAX_LAG), now);
         self.is_behind.store(is_behind, Ordering::Relaxed);
     }
 

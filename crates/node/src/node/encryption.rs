@@ -15,6 +15,7 @@ use super::{CatalogError, CatchUp, Fatal, Node, OpenError};
 use pilgrimage_cluster::{PeerError, body_of, decode};
 use pilgrimage_core::auth::directory::SIGNING_KEY;
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{BrokerId, Code, NodeId, TopicId};
 use pilgrimage_metadata::data_keys::{
     self, EDIT_KEYS, KeyState, SESSION_KEY, STATE, SUBSCRIPTION_KEY,
@@ -294,7 +295,7 @@ impl Node {
         let others: Vec<_> = others.map(|at| (at.id, at.name.clone())).collect();
         let each = others.into_iter().map(|(id, name)| async move {
             let response = self.peering().ask(id, &CatchUp {}, &[]);
-            match tokio::time::timeout(APPLY_TIMEOUT, response).await {
+            match tokio::time::timeout(tuning::deadline(APPLY_TIMEOUT), response).await {
                 Ok(Ok((true, _))) => Ok(()),
                 _ => Err(EncryptionError::conflict(format!(
                     "node {name} has not confirmed the new master key: keep the old key and run it again"
@@ -362,7 +363,10 @@ impl Node {
         let peer = self.peering().peer(node).ok_or_else(unreachable)?;
         let body = body_of(&request, &[]).map_err(|error| error.to_string())?;
         let (lane, path) = (ListMasterKeys::LANE, ListMasterKeys::PATH);
-        match peer.call(lane, path, body, PEER_TIMEOUT).await {
+        match peer
+            .call(lane, path, body, tuning::deadline(PEER_TIMEOUT))
+            .await
+        {
             Ok(frame) => {
                 let response = decode::<<ListMasterKeys as Ask>::Answer>(frame);
                 response.map_err(|error| error.to_string())?.0

@@ -16,6 +16,7 @@ use super::rpc::{PartitionKey, ask};
 use crate::partition::PartitionHandle;
 use pilgrimage_core::replication::control::{self, Change};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{LeaderEpoch, NodeId, PartitionRecord, TopicId};
 use pilgrimage_metadata::{Applied, ApplyError, Command, Rejected, View};
 
@@ -64,7 +65,11 @@ impl Node {
             }
         });
         // A leader that does not respond must not outlast the pauses of the others.
-        let _ = timeout(PAUSE_TIMEOUT / 2, join_all(Vec::from_iter(pauses))).await;
+        let _ = timeout(
+            tuning::deadline(PAUSE_TIMEOUT) / 2,
+            join_all(Vec::from_iter(pauses)),
+        )
+        .await;
     }
 
     /// Serves [`Pause`], and returns once the partitions are paused.
@@ -101,7 +106,10 @@ impl Node {
         if leader == self.id {
             return self.hand_over(handover).await;
         }
-        let response = timeout(REQUEST_TIMEOUT, self.peering.ask(leader, &handover, &[]));
+        let response = timeout(
+            tuning::deadline(REQUEST_TIMEOUT),
+            self.peering.ask(leader, &handover, &[]),
+        );
         let Ok(Ok((Some(outcome), _))) = response.await else {
             // The leader is unreachable, or runs a version without handovers. Applying twice changes nothing.
             return self.store.apply(handover.command).await;
@@ -135,13 +143,13 @@ impl Node {
         let partitions: Vec<_> = partitions.filter_map(|key| self.hosted(key)).collect();
         let pauses = join_all(partitions.iter().map(PartitionHandle::pause)).await;
         let mut applying = std::pin::pin!(applying);
-        let Ok(applied) = timeout(PAUSE_TIMEOUT, &mut applying).await else {
+        let Ok(applied) = timeout(tuning::deadline(PAUSE_TIMEOUT), &mut applying).await else {
             drop(pauses);
             return applying.await;
         };
         let view = self.view();
         let noticed = partitions.iter().map(|it| notices(it, &view));
-        let _ = timeout(PAUSE_TIMEOUT, join_all(noticed)).await;
+        let _ = timeout(tuning::deadline(PAUSE_TIMEOUT), join_all(noticed)).await;
         applied
     }
 }

@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use pilgrimage_core::record::cipher::{DataKey, KeyError};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::TopicId;
 use pilgrimage_metadata::data_keys::{self, SESSION_KEY, STATE};
 use pilgrimage_metadata::{Catalog, EncryptionError, MasterKeys, View};
@@ -106,7 +107,7 @@ impl KeySource for Keyring {
         let view = self.view.clone();
         let is_awaited = move || awaits_key(&view.borrow(), topic);
         Some(Box::pin(async move {
-            let deadline = tokio::time::Instant::now() + FIRST_KEY_TIMEOUT;
+            let deadline = tokio::time::Instant::now() + tuning::deadline(FIRST_KEY_TIMEOUT);
             while is_awaited() && tokio::time::Instant::now() < deadline {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }

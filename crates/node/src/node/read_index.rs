@@ -19,6 +19,7 @@ use super::rpc::NotLeader;
 use super::topics::Topic;
 use crate::partition::{PartitionHandle, Role};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::TopicName;
 use pilgrimage_metadata::{ApplyError, Store};
 
@@ -79,7 +80,7 @@ impl Node {
     ) -> Result<Option<Arc<Topic>>, TopicError> {
         let (reply, round) = oneshot::channel();
         let asked = async { self.confirms.send(reply).await.is_ok() && round.await.is_ok() };
-        let is_told = tokio::time::timeout(CATCH_UP, asked).await == Ok(true);
+        let is_told = tokio::time::timeout(tuning::deadline(CATCH_UP), asked).await == Ok(true);
         // Closing takes every topic off the map, and none of them is gone.
         if self.is_closing() {
             return Err(TopicError::Closing);
@@ -161,7 +162,7 @@ impl Node {
         }
         let mut roles = handle.roles();
         let known = roles.wait_for(|now| now.caught_up || !now.leads || now.epoch != role.epoch);
-        match tokio::time::timeout(CATCH_UP, known).await {
+        match tokio::time::timeout(tuning::deadline(CATCH_UP), known).await {
             Ok(Ok(now)) if now.leads && now.epoch == role.epoch => Ok(Ok(())),
             Ok(_) => Err(NotLeader {
                 leader: None,

@@ -17,6 +17,7 @@ use super::topics::Topic;
 use crate::partition::PartitionHandle;
 use crate::read_memory;
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Code, NodeId, Partition, PartitionRecord, TopicPartition};
 use pilgrimage_metadata::View;
 
@@ -109,8 +110,12 @@ const FORMER_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 impl Node {
     /// Where the partition is led, waiting a little while nobody leads it.
     pub async fn site(&self, topic: &Arc<Topic>, partition: Partition) -> Result<Site, RouteError> {
-        self.site_until(topic, partition, Instant::now() + PATIENCE)
-            .await
+        self.site_until(
+            topic,
+            partition,
+            Instant::now() + tuning::deadline(PATIENCE),
+        )
+        .await
     }
 
     async fn site_until(
@@ -240,8 +245,12 @@ impl Node {
         let in_sync = self.wait_while(key, |view, record| {
             record.isr.contains(&node) && view.node(node).is_some_and(|it| it.status.is_live())
         });
-        let _ = tokio::time::timeout(IN_SYNC_TIMEOUT, in_sync).await;
-        let _ = tokio::time::timeout(FORMER_LEADER_TIMEOUT, self.unresponsive(node)).await;
+        let _ = tokio::time::timeout(tuning::deadline(IN_SYNC_TIMEOUT), in_sync).await;
+        let _ = tokio::time::timeout(
+            tuning::deadline(FORMER_LEADER_TIMEOUT),
+            self.unresponsive(node),
+        )
+        .await;
     }
 
     /// Asks the partition's leader, wherever it is: `here` answers if that is this node. Asks anew
@@ -305,7 +314,7 @@ impl<'a> Route<'a> {
             topic,
             partition,
             is_idempotent,
-            deadline: Instant::now() + PATIENCE,
+            deadline: Instant::now() + tuning::deadline(PATIENCE),
             backoff: FIRST_BACKOFF,
         }
     }

@@ -14,6 +14,7 @@ use super::error::{TopicError, UnknownPartition};
 use super::rpc::{NotLeader, PartitionKey};
 use crate::partition::PartitionHandle;
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{
     CleanupPatch, CleanupSettings, Partition, PartitionRecord, TierPatch, TopicId, TopicName,
     TopicPartition,
@@ -214,7 +215,7 @@ impl Node {
                 || (now.same_topics(settled) && now.same_partitions(settled))
         });
         // A broker that closes settles nothing any more; the change is made all the same.
-        let _ = tokio::time::timeout(SETTLE, reached).await;
+        let _ = tokio::time::timeout(tuning::deadline(SETTLE), reached).await;
     }
 
     /// The names of these topics, as far as they exist.

@@ -17,6 +17,7 @@ use pilgrimage_core::record::{largest_compressed, split_batches};
 use pilgrimage_core::tasks::boxed;
 use pilgrimage_core::telemetry::OBJECT_STORE_CORRUPT;
 use pilgrimage_core::tier::{Pointer, Upload};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Offset, Timestamp};
 use pilgrimage_metadata::View;
 use pilgrimage_storage::{KeySource, MarkerSearch, ReadError, StorageError};
@@ -146,7 +147,9 @@ pub(super) async fn in_time<T>(
         let why = format!("no response within {} s", TIMEOUT.as_secs());
         failure(from, StoreError::Unavailable(why))
     };
-    tokio::time::timeout(TIMEOUT, read).await.map_err(late)?
+    tokio::time::timeout(tuning::deadline(TIMEOUT), read)
+        .await
+        .map_err(late)?
 }
 
 impl PartitionHandle {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::handle::{Message, PartitionHandle, Shared};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::limits;
 
 /// How long appends that are under way may take to commit. A slow leader needs several of its flushes (E10).
@@ -33,7 +34,10 @@ impl PartitionHandle {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
+        if tokio::time::timeout(tuning::deadline(DRAIN_TIMEOUT), drained)
+            .await
+            .is_err()
+        {
             tracing::info!(partition = %self.name(), "appends are still in flight after the pause, and may fail");
         }
         pause

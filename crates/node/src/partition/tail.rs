@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::PartitionHandle;
 use pilgrimage_core::record::{Batch, largest_sparse, split_batches, without_redriven};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{LeaderEpoch, Offset};
 use pilgrimage_storage::ReadError;
 
@@ -123,7 +124,7 @@ impl PartitionHandle {
         end_of: fn(&Batch) -> Option<Offset>,
         turn: impl Fn(usize) -> F,
     ) -> Result<Offset, Offset> {
-        let (floor, deadline) = (range.start, Instant::now() + COLD_TIMEOUT);
+        let (floor, deadline) = (range.start, Instant::now() + tuning::deadline(COLD_TIMEOUT));
         // Logs are read forwards, so the search goes back in windows that double.
         let (mut until, mut window) = (range.end, 1_u64);
         while floor < until {

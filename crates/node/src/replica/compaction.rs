@@ -14,7 +14,8 @@ use super::Replicas;
 use crate::node::Node;
 use crate::node::rpc::{PartitionKey, ask};
 use crate::partition::{MaintainError, PartitionHandle, chain};
-use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tasks::{boxed, wait_while_held};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Capability, CleanupSettings, NodeId, Offset, Timestamp};
 use pilgrimage_storage::{
     CompactionRules, CompactionStats, Horizon, INDEX_BYTES, LogOwner, ReadError, Recompressed,
@@ -95,6 +96,7 @@ async fn schedule(replicas: &Replicas) {
     let mut failed = BTreeMap::new();
     loop {
         ticks.tick().await;
+        wait_while_held("compaction").await;
         failed.retain(|_, retry_at| Instant::now() < *retry_at);
         let topics = replicas.node.topics();
         let compacted = topics.values().filter(|topic| topic.cleanup.compacts());
@@ -317,7 +319,10 @@ impl Replicas {
             async move {
                 let request = GetHorizon { key };
                 let response = self.node.peering().ask(node, &request, &[]);
-                if is_live && let Ok(Ok((Some(of), _))) = timeout(HORIZON_TIMEOUT, response).await {
+                if is_live
+                    && let Ok(Ok((Some(of), _))) =
+                        timeout(tuning::deadline(HORIZON_TIMEOUT), response).await
+                {
                     return of.compacted;
                 }
                 Offset(if is_complete { 0 } else { u64::MAX })

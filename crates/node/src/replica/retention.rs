@@ -8,6 +8,7 @@ use super::Replicas;
 use crate::node::Topic;
 use crate::node::rpc::PartitionKey;
 use crate::partition::PartitionHandle;
+use pilgrimage_core::tasks::wait_while_held;
 use pilgrimage_core::types::{Offset, Partition, TopicId};
 
 /// An offset for each of some partitions.
@@ -82,6 +83,8 @@ pub(super) async fn run(replicas: Arc<Replicas>) {
             Ok(()) = floor.changed() => every.reset_after(2 * interval),
             _ = every.tick() => {}
         }
+        stop.run_until_cancelled(wait_while_held("maintenance"))
+            .await;
         let (cutoff, catalog) = (local.clock().cutoff(), local.store().catalog());
         for topic in local.topics().values() {
             // A tiered topic commits its start before it deletes (PROTOCOL O3).

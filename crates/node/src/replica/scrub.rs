@@ -20,6 +20,7 @@ use super::repair::{DamageState, Discovery};
 use crate::node::Scrub;
 use crate::node::rpc::{PartitionKey, ask};
 use crate::partition::PartitionHandle;
+use pilgrimage_core::tasks::wait_while_held;
 use pilgrimage_core::tuning;
 use pilgrimage_core::types::{NodeId, Offset, Timestamp, TopicPartition};
 use pilgrimage_storage::{Digest, ReadError, RecordDigest};
@@ -98,6 +99,7 @@ pub(super) async fn run(replicas: Arc<Replicas>) {
 impl Scrubber {
     async fn run(mut self) {
         loop {
+            wait_while_held("scrub").await;
             let due = self.due();
             let is_done = due.is_empty();
             for partition in due {

@@ -16,6 +16,7 @@ use super::{PEER_TIMEOUT, Tiering, is_groups};
 use crate::node::rpc::{PartitionKey, ask};
 use crate::partition::PartitionHandle;
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{LeaderEpoch, Offset};
 use pilgrimage_metadata::View;
 use pilgrimage_tier::StoreError;
@@ -196,7 +197,7 @@ impl Tiering {
             }
             let response = node.peering().ask(id, &request, &[]);
             Some(
-                tokio::time::timeout(PEER_TIMEOUT, response)
+                tokio::time::timeout(tuning::deadline(PEER_TIMEOUT), response)
                     .await
                     .ok()?
                     .ok()?
@@ -213,7 +214,7 @@ impl Tiering {
 
     /// The extents of all partitions while no coordinator decides anything, and the metadata that they need.
     pub(super) async fn cut(&self, backup: Uuid) -> Result<(Extents, RestorePoint), StoreError> {
-        let deadline = Instant::now() + CUT_TIMEOUT;
+        let deadline = Instant::now() + tuning::deadline(CUT_TIMEOUT);
         loop {
             match self.try_cut(backup).await {
                 Err(_) if Instant::now() < deadline => tokio::time::sleep(RETRY_BACKOFF).await,

@@ -14,7 +14,7 @@ use super::{Tiering, UPLOADS, is_groups};
 use crate::node::Fatal;
 use crate::node::rpc::PartitionKey;
 use crate::partition::{MaintainError, PartitionHandle, chain};
-use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tasks::{boxed, wait_while_held};
 use pilgrimage_core::tier::{Commit, Pointer, Retention};
 use pilgrimage_core::types::{Cutoff, Offset};
 use pilgrimage_tier::StoreError;
@@ -38,6 +38,7 @@ impl Tiering {
         loop {
             let _ =
                 tokio::time::timeout(self.node.options().maintenance, self.wake.notified()).await;
+            wait_while_held("tier-upkeep").await;
             let (catalog, began) = (self.node.store().catalog(), Instant::now());
             if !catalog.has_object_store() {
                 continue;

@@ -12,7 +12,7 @@ use super::upload::{UploadLed, Uploaded};
 use super::{Tiering, is_groups};
 use crate::node::CatalogError;
 use crate::node::rpc::PartitionKey;
-use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tasks::{boxed, wait_while_held};
 use pilgrimage_core::tier::Commit;
 use pilgrimage_core::types::{NodeId, Timestamp, TopicId};
 use pilgrimage_metadata::tier::{STATUS, entry};
@@ -79,7 +79,10 @@ impl Tiering {
             if due <= began && self.node.store().is_leader() {
                 let is_claimed = self.node.store().catalog().has_object_store();
                 let done = match is_claimed {
-                    true => self.round(Scope::Periodic).await,
+                    true => {
+                        wait_while_held("rounds").await;
+                        self.round(Scope::Periodic).await
+                    }
                     false => self.claim().await,
                 };
                 due = match (&done, is_claimed) {

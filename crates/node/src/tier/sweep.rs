@@ -8,6 +8,7 @@ use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
 use super::{Scope, Tiering, UPLOADS};
+use pilgrimage_core::tasks::wait_while_held;
 use pilgrimage_core::tuning;
 use pilgrimage_core::types::TopicId;
 use pilgrimage_metadata::View;
@@ -64,6 +65,7 @@ impl Tiering {
         loop {
             let watching = self.note_topics(&mut progress.topics);
             let _ = tokio::time::timeout(tuning::interval(POLL_INTERVAL), watching).await;
+            wait_while_held("sweeps").await;
             let view = self.node.view();
             if !(self.node.store().is_leader() && view.catalog.has_object_store()) {
                 progress = Progress::default();

@@ -23,7 +23,7 @@ use self::runner::Runner;
 use super::Subscriptions;
 use crate::status::Running;
 use crate::{Activity, Assignment, Definition, Definitions, SubscriptionError};
-use pilgrimage_core::tasks::{Tasks, boxed};
+use pilgrimage_core::tasks::{Tasks, boxed, wait_while_held};
 use pilgrimage_core::tuning;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_messaging::queues::routing::Router;
@@ -115,6 +115,7 @@ pub async fn run(subscriptions: Arc<Subscriptions>, tasks: Tasks, stop: Cancella
         let mut definitions = Definitions::default();
         loop {
             sleep(tuning::interval(SWEEP_INTERVAL)).await;
+            wait_while_held("push-sweeps").await;
             subscriptions.delete_orphaned_queues().await;
             subscriptions.prune_earlier_filters(&mut definitions).await;
         }

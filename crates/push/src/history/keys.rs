@@ -12,6 +12,7 @@ use crate::Subscriptions;
 use pilgrimage_api::v1::DeliveryAttempt;
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Offset, Partition, TopicName};
 use pilgrimage_messaging::auth::Authenticated;
 
@@ -46,7 +47,11 @@ impl Subscriptions {
             wanted
                 .retain(|(topic, _), _| user.may(Operation::Read, &Resource::Topic(topic.clone())));
         }
-        let _ = timeout(LOOKUP_TIMEOUT, self.read_keys(wanted, attempts)).await;
+        let _ = timeout(
+            tuning::deadline(LOOKUP_TIMEOUT),
+            self.read_keys(wanted, attempts),
+        )
+        .await;
     }
 
     fn record_of_attempt(&self, of: &DeliveryAttempt) -> Option<(TopicName, Partition, Offset)> {

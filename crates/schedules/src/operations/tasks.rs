@@ -17,7 +17,7 @@ use pilgrimage_api::v1::{NewRecord, ScheduleSettings, SchedulesDeclared, TaskSch
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::{JOB_UNIQUE, TASK, hash_key, task_name};
 use pilgrimage_core::tasks::boxed;
-use pilgrimage_core::tuning::threshold;
+use pilgrimage_core::tuning::{self, threshold};
 use pilgrimage_core::types::{Capability, Code, GroupName};
 use pilgrimage_messaging::GroupError;
 use pilgrimage_messaging::coordinators::runner_of;
@@ -96,7 +96,7 @@ impl Schedules {
             Some(node) if node == self.node.id() => Some(self.declare_here(&request)),
             Some(node) => {
                 let sending = self.node.peering().ask(node, &request, &[]);
-                let response = timeout(PEER_TIMEOUT, sending).await;
+                let response = timeout(tuning::deadline(PEER_TIMEOUT), sending).await;
                 response.ok().and_then(|it| Some(it.ok()?.0))
             }
             None => None,

@@ -18,7 +18,7 @@ use super::PARTITIONS;
 use crate::consumers::pipeline::{RECORDS, fill, may_pass};
 use crate::support::Rng;
 use crate::support::cluster::{Cluster, NODES, rounds};
-use crate::support::{wait_for, wait_until};
+use crate::support::{keep_deadlines, wait_for, wait_until};
 use history::{Commit, History, Look, Polled, broken_promises};
 
 const MEMBERS: usize = 4;
@@ -274,6 +274,7 @@ struct Run {
 impl Run {
     /// Nobody reads yet; the group is looked at through all nodes.
     async fn start(group: &str) -> Self {
+        keep_deadlines();
         let (cluster, topic) = cluster().await;
         let (noted, notes) = mpsc::unbounded_channel();
         let (round, seen) = watch::channel(0);

@@ -9,7 +9,7 @@ use crate::support::caller::Caller;
 use crate::support::cluster::{Cluster, NAMES, all_in_sync, replicated};
 use crate::support::kafka::{Connection, batch, produce, produced, text};
 use crate::support::tls_site::Site;
-use crate::support::{Node, http, wait_for, wait_until};
+use crate::support::{Node, http, keep_deadlines, wait_for, wait_until};
 
 #[tokio::test]
 async fn every_local_node_has_a_port_and_only_the_leader_serves_a_partition() {
@@ -158,6 +158,7 @@ async fn a_client_is_told_the_addresses_of_the_listener_that_it_came_through() {
 
 #[tokio::test]
 async fn the_timeout_of_a_produce_request_ends_the_wait_for_a_hung_follower() {
+    keep_deadlines();
     let cluster = Cluster::start_with(&["--kafka-listen", "0"]).await;
     let http = Caller::anonymous(&cluster.nodes[0]);
     http.put("/v1/topics/t", json!(replicated()))

@@ -154,6 +154,7 @@ async fn every_reader_gets_the_same_records_also_with_encryption_a_schema_and_co
     let encrypted = Server::start_in(dir, &["--master-key-file", key.to_str().unwrap()]).await;
     for server in [Server::start().await, encrypted] {
         let (http, mut kafka) = (&server.http, client(&server, SARAMA).await);
+        let _compaction = server.node.hold("compaction").await;
         let schema = json!({"schemaType": "JSON", "schema": r#"{"type":"object"}"#});
         http.post("/subjects/s/versions", schema).await.success();
         for (topic, compresses) in [("squeezed", true), ("plainly", false)] {
@@ -174,7 +175,6 @@ async fn every_reader_gets_the_same_records_also_with_encryption_a_schema_and_co
         assert_eq!(readings(&server, "squeezed", "before").await, expected);
 
         for topic in ["squeezed", "plainly"] {
-            // Only now, because the node also compacts by itself.
             kafka
                 .call(&edit(topic, &[("cleanup.policy", 0, Some("compact"))]))
                 .await;

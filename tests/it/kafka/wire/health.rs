@@ -5,15 +5,25 @@ use serde_json::json;
 
 use super::Server;
 use super::consumer_groups::{join, joined, leave};
-use crate::consumers::health::wait_for_health;
+use crate::consumers::health::{SHORT_STALL, wait_for_health};
 use crate::support::kafka::{Message, batch, text};
 use crate::support::kafka_transactional::Transactional;
 use crate::support::receiver::{Receiver, status};
 use crate::support::wait_until;
 
+async fn start_with_short_stall() -> Server {
+    Server::adjusted(tempfile::tempdir().unwrap(), |start| {
+        _ = start.envs([SHORT_STALL])
+    })
+    .await
+}
+
 #[tokio::test]
 async fn consumers_are_stuck_while_a_transaction_holds_back_the_records_of_others() {
-    let (server, receiver) = (Server::start().await, Receiver::start(|_| status(200)));
+    let (server, receiver) = (
+        start_with_short_stall().await,
+        Receiver::start(|_| status(200)),
+    );
     let http = &server.http;
     for queue in ["alone", "t"] {
         http.put(&format!("/v1/queues/{queue}"), json!({}))
@@ -45,7 +55,7 @@ async fn consumers_are_stuck_while_a_transaction_holds_back_the_records_of_other
         "queue t is blocked by an open Kafka transaction, which hides 2 records in t/0"
     );
     let blocked = r#"pilgrimage_consumer_blocked_seconds{kind="queue",name="t"}"#;
-    assert!(15 <= server.metric(blocked).await);
+    assert!(2 <= server.metric(blocked).await);
 
     assert_eq!(producer.end(false).await, 0);
     assert_eq!(receiver.wait("/s", 1).await[0].text(), "behind");
@@ -57,7 +67,7 @@ async fn consumers_are_stuck_while_a_transaction_holds_back_the_records_of_other
 
 #[tokio::test]
 async fn a_kafka_group_without_a_commit_is_unknown_behind_older_records_and_stuck_behind_newer() {
-    let server = Server::start().await;
+    let server = start_with_short_stall().await;
     server.http.topic("t", &["old"]).await;
     joined(&server.address, &join("g", "a")).await;
     let detail = "group g has a lag of 1 record in t/0, where it has never committed";

@@ -29,6 +29,7 @@ mod trims;
 mod uncommitted;
 
 use std::fs::File;
+use std::process::Command;
 
 use pilgrimage_kafka_wire::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -55,8 +56,13 @@ impl Server {
     }
 
     async fn start_in(dir: TempDir, arguments: &[&str]) -> Self {
+        Self::adjusted(dir, |start| _ = start.args(arguments)).await
+    }
+
+    /// Changes the command before the node starts.
+    async fn adjusted(dir: TempDir, adjust: impl FnOnce(&mut Command)) -> Self {
         let mut start = command(dir.path());
-        start.args(["start", "--kafka-listen", "0"]).args(arguments);
+        adjust(start.args(["start", "--kafka-listen", "0"]));
         start.stderr(File::create(dir.path().join("log")).unwrap());
         let node = Node::start_as(start, &dir.path().join("data"), "127.0.0.1:0").await;
         let http = Caller::anonymous(&node);

@@ -11,7 +11,7 @@ use super::kafka_address;
 use crate::support::cluster::{Cluster, NAMES};
 use crate::support::kafka::{Connection, Message, batch, fetch, fetched, messages, text, values};
 use crate::support::kafka_transactional::Transactional;
-use crate::support::{wait_for, wait_until};
+use crate::support::{keep_deadlines, wait_for, wait_until};
 
 const JAVA: &str = "apache-kafka-java";
 
@@ -276,6 +276,7 @@ async fn a_follower_serves_what_is_committed_and_leaves_every_verdict_to_the_lea
 #[tokio::test]
 #[ignore = "soak: waits for failures to be detected"]
 async fn a_follower_that_lags_restarts_or_is_cut_off_keeps_no_consumer_waiting() {
+    keep_deadlines();
     let mut scene = Scene::new(&[], replicated()).await;
     let (leader, near, third) = (scene.leader, scene.near, (scene.near + 1) % 3);
     scene.write("k", "a").await;

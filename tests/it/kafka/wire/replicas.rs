@@ -13,6 +13,7 @@ use crate::security::auth::audit::records_through;
 use crate::support::caller::Caller;
 use crate::support::cluster::Cluster;
 use crate::support::kafka::{Connection, batch, text};
+use crate::support::keep_deadlines;
 use crate::support::server::{ADMIN_PASSWORD, Server};
 use crate::support::wait_until;
 
@@ -129,6 +130,7 @@ async fn a_reassignment_changes_the_replication_factor_and_keeps_records_and_con
 
 #[tokio::test]
 async fn cancelling_a_move_also_takes_back_the_replication_factor() {
+    keep_deadlines();
     let (cluster, http, address) = start().await;
     let mut kafka = Connection::open(&address).await;
     kafka.call(&assigned(&[&[2]], &[])).await;
@@ -151,6 +153,7 @@ async fn cancelling_a_move_also_takes_back_the_replication_factor() {
 
 #[tokio::test]
 async fn a_half_finished_change_of_the_factor_is_cancelled_for_the_rest() {
+    keep_deadlines();
     let (cluster, http, address) = start().await;
     let mut kafka = Connection::open(&address).await;
     kafka.call(&assigned(&[&[1], &[1]], &[])).await;

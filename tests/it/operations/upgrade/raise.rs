@@ -12,7 +12,8 @@ use super::reserve_peers;
 use crate::support::api::Api;
 use crate::support::released::{assert_partitions, assert_records, extract, list, opens_whole};
 use crate::support::{
-    ANY_PORT, Node, binary, eventually, http, isolated, own_address, require, wait_until,
+    ANY_PORT, Node, binary, eventually, http, isolated, keep_deadlines, own_address, require,
+    wait_until,
 };
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
@@ -31,6 +32,7 @@ struct OldCluster {
 
 impl OldCluster {
     async fn extract(archive: &str) -> Self {
+        keep_deadlines();
         let (dir, expected) = extract(archive, "cluster");
         Self {
             dir,

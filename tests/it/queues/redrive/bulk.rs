@@ -7,6 +7,7 @@ use crate::support::Node;
 use crate::support::api::{Api, list};
 use crate::support::caller::Caller;
 use crate::support::cluster::Cluster;
+use crate::support::keep_deadlines;
 use crate::support::shell::{command, run};
 
 const QUEUE: &str = "/v1/queues/mails";
@@ -141,6 +142,7 @@ async fn a_letter_that_the_log_refuses_holds_back_only_its_own_key() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_that_pass_an_unavailable_partition_are_stored_as_handled() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     let api = cluster.caller(0);
     let settings = json!({"partitions": 3, "replication_factor": 1});

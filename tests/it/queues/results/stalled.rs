@@ -10,7 +10,7 @@ use crate::support::jobs::{
     ACKNOWLEDGE, Endings, JOBS, QUEUE, RESULTS, all_stored, complete, done, id_of, record,
     refusals, result, running, sorted, stored, take, untimed,
 };
-use crate::support::{eventually, require, wait_until};
+use crate::support::{eventually, keep_deadlines, require, wait_until};
 
 /// The node that has partition 0 of the results, and nothing else that the queue needs.
 const HOLDER: usize = NODES;
@@ -46,6 +46,7 @@ struct Bed {
 
 impl Bed {
     async fn start(tuning: &str) -> Self {
+        keep_deadlines();
         let mut cluster = Cluster::adjusted(|seat| {
             // Results are taken for a paused node until it is fenced.
             seat.environment

@@ -7,9 +7,11 @@ use super::{RECORDS, base64, each, framed, order};
 use crate::records::long_bodies::{Begun, MIB};
 use crate::support::caller::Caller;
 use crate::support::cluster::Cluster;
+use crate::support::keep_deadlines;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_enforces_a_binding_and_knows_a_new_schema_at_once() {
+    keep_deadlines();
     let cluster = Cluster::start().await;
     cluster.topic("orders", 3).await;
     cluster.topic("unbound", 1).await;

@@ -15,7 +15,7 @@ use super::idempotency::{Format, new_producer};
 use crate::support::caller::{Caller, Reply, STREAM_REVOCATION, Stream};
 use crate::support::cluster::{Cluster, NAMES, Seat};
 use crate::support::server::{ADMIN_PASSWORD, NODE_ID};
-use crate::support::{Node, wait_for, wait_until};
+use crate::support::{Node, keep_deadlines, wait_for, wait_until};
 
 /// How long another node may accept a revoked credential.
 const REVOCATION: Duration = Duration::from_secs(1);
@@ -24,6 +24,7 @@ const PASSWORD: &str = "correct horse battery";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_share_credentials_and_revocations() {
+    keep_deadlines();
     let mut cluster = Cluster::adjusted(Seat::require_auth).await;
     let admin = cluster.caller(0).session("admin", ADMIN_PASSWORD).await;
     let nodes = &mut cluster.nodes;

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use crate::sqs::AccessKey;
 use crate::support::caller::{Caller, Reply};
+use crate::support::holds::Held;
 use crate::support::kafka_transactional::Transactional;
 use crate::support::server::Server;
 use crate::support::{Node, wait_for, wait_until};
@@ -69,8 +70,8 @@ async fn a_move_task_ends_when_its_owner_may_no_longer_alter_the_queue() {
 
 #[tokio::test]
 async fn a_redrive_ends_when_its_caller_loses_a_right() {
-    // Rights are checked every two seconds, and a fast machine redrives a third of these in that time.
-    const COUNT: usize = 100_000;
+    // A redrive sends 100 letters in each step.
+    const COUNT: usize = 101;
     let server = Server::start().await;
     let admin = &server.admin;
     let ada = admin.user("ada", &["operator"]).await;
@@ -83,13 +84,14 @@ async fn a_redrive_ends_when_its_caller_loses_a_right() {
         let partitions = admin.get("/v1/topics/t/partitions").await.json();
         partitions["partitions"][0]["log_end"].as_u64().unwrap()
     };
+    let steps = Held::new(server.node.storage(), "redrive");
     let revoke = async {
-        wait_until("the first copy", || async { sent().await != 0 }).await;
+        steps.step().await;
         admin.acl("ada deny write topic t").await;
     };
     let redrive = ada.post("/v1/queues/t/redrive", json!({"max": COUNT}));
     tokio::join!(redrive, revoke).0.expect(403);
-    assert!(sent().await < COUNT as u64);
+    assert_eq!(sent().await, 100);
 }
 
 #[tokio::test]

@@ -6,8 +6,8 @@ use pilgrimage::types::RoundTrip;
 
 use super::NAMES;
 use crate::support::addresses::own_subnet;
-use crate::support::binary;
 use crate::support::server::ADMIN_PASSWORD;
+use crate::support::{binary, keep_deadlines};
 
 const CLIENTS: u16 = 8080;
 pub const PEERS: u16 = 9080;
@@ -48,8 +48,9 @@ impl Seat {
         format!("{}:{PEERS}", self.host)
     }
 
-    /// Restores the default round trip, for a test that is about failure detection.
+    /// Restores the default round trip, for a test that is about the speed of failure detection.
     pub fn detect_failures_quickly(&mut self) {
+        keep_deadlines();
         let default = RoundTrip::default().get().as_millis().to_string();
         self.environment.push(("PILGRIMAGE_ROUND_TRIP_MS", default));
     }

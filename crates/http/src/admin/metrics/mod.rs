@@ -20,6 +20,7 @@ use self::scrape::Scrape;
 use crate::AdmittedApp;
 use crate::auth::caller::Caller;
 use pilgrimage_core::auth::Resource;
+use pilgrimage_core::tuning;
 
 /// How long a scrape waits for coordinators and leaders. What is late has no series.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,9 +54,12 @@ pub(crate) async fn metrics(app: AdmittedApp, caller: Caller) -> impl IntoRespon
     queues::put_wait_times(&mut scrape, &app, &caller);
     tasks::put(&mut scrape, &app, &caller);
     let (lags, queues, subscriptions) = tokio::join!(
-        timeout(TIMEOUT, app.consumers.known_lags()),
-        timeout(TIMEOUT, app.consumers.queues_here()),
-        timeout(TIMEOUT, app.subscriptions.subscriptions_here())
+        timeout(tuning::deadline(TIMEOUT), app.consumers.known_lags()),
+        timeout(tuning::deadline(TIMEOUT), app.consumers.queues_here()),
+        timeout(
+            tuning::deadline(TIMEOUT),
+            app.subscriptions.subscriptions_here()
+        )
     );
     if let Ok(lags) = lags {
         consumers::put_lags(&mut scrape, &caller, lags);

@@ -13,6 +13,7 @@ use crate::queues::fair::keys::shown_limit;
 use crate::queues::find;
 use pilgrimage_api::v1::{ConsumerTrace, MessageState};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::{KeyLimit, Position, Status};
 
@@ -91,7 +92,7 @@ impl Consumers {
         let mut missing = lookups.len();
         let lookups = stream::iter(lookups).buffer_unordered(AT_ONCE);
         let found: Vec<_> = lookups
-            .take_until(tokio::time::sleep(TIMEOUT))
+            .take_until(tokio::time::sleep(tuning::deadline(TIMEOUT)))
             .collect()
             .await;
         for (queue, limits) in found.into_iter().flatten() {

@@ -23,6 +23,7 @@ use pilgrimage_api::v1::{ConsumerTrace, DeadLetterId, TraceSearch};
 use pilgrimage_core::auth::{Operation, Resource};
 use pilgrimage_core::record::StoredRecord;
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{GroupName, Offset, Partition, Timestamp, TopicId, TopicName};
 use pilgrimage_engine::group::{Group, REDRIVE, is_kafka_group};
 use pilgrimage_engine::queue::{Outcome, Position, Queue, Status};
@@ -287,7 +288,7 @@ impl Consumers {
         let mut missing = searches.len();
         let searches = stream::iter(searches).buffer_unordered(AT_ONCE);
         let found: Vec<_> = searches
-            .take_until(tokio::time::sleep(LETTERS_TIMEOUT))
+            .take_until(tokio::time::sleep(tuning::deadline(LETTERS_TIMEOUT)))
             .collect()
             .await;
         for (name, letters) in found {

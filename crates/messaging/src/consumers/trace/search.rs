@@ -10,6 +10,7 @@ use crate::read::keys::all::{SearchBounds, Searched};
 use crate::{FetchError, From as Start};
 use pilgrimage_api::v1::{TraceSearch, UnsearchedRecords};
 use pilgrimage_core::record::{Header, RedrivenCopy};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Offset, Partition, Timestamp};
 use pilgrimage_node::node::Topic;
 
@@ -123,7 +124,7 @@ impl Consumers {
         let bounds = SearchBounds {
             before,
             most: limit,
-            timeout: SEARCH_TIMEOUT,
+            timeout: tuning::deadline(SEARCH_TIMEOUT),
         };
         let mut searches = Searches(self.reader.find_records(topic, only, key, bounds).await);
         let records = self.read_newest(topic, &mut searches, limit).await?;

@@ -27,7 +27,7 @@ use crate::queues::record_cursor::RecordCursor;
 use crate::write::copies::EncodedCopy;
 use crate::{GroupError, Place, Placed, ProduceError};
 use pilgrimage_core::record::Record;
-use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tasks::{boxed, wait_while_held};
 use pilgrimage_core::telemetry::QUEUE_REDRIVEN;
 use pilgrimage_core::tuning::{self, RarePath, threshold};
 use pilgrimage_core::types::{GroupName, Offset, Partition, TopicId, TopicName};
@@ -276,6 +276,7 @@ impl<'a> Redrive<'a> {
         pass: &mut Pass<'_>,
         progress: &mut Progress<'_>,
     ) -> Result<(Vec<Offset>, Vec<Offset>), GroupError> {
+        wait_while_held("redrive").await;
         let (partition, mut letters, mut records) = (pass.partition, 0, 0);
         let first = pass.handled.removed.next_remaining(partition, pass.at);
         pass.at = first.min(pass.end);

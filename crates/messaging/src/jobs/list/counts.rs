@@ -16,6 +16,7 @@ use crate::read::keys::all::SearchBounds;
 use pilgrimage_api::v1::{JobCounts, JobFilter};
 use pilgrimage_core::record::{StoredRecord, task_of};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{Capability, GroupName, Offset, Partition, Timestamp};
 use pilgrimage_engine::queue::{Outcome, Position, Settings, Status};
 
@@ -183,7 +184,7 @@ impl Jobs {
         let bounds = SearchBounds {
             before: None,
             most: MAX_KEY_RECORDS.min(MAX_RECORDS.div_ceil(partitions)),
-            timeout: INDEX_TIMEOUT / partitions.div_ceil(CONCURRENT_READS) as u32,
+            timeout: tuning::deadline(INDEX_TIMEOUT) / partitions.div_ceil(CONCURRENT_READS) as u32,
         };
         let searches = self
             .reader

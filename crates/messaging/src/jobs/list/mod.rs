@@ -24,6 +24,7 @@ use crate::dead_letters::of_key::Depth;
 use pilgrimage_api::v1::{Job, JobFilter, JobId, JobList, MessageState};
 use pilgrimage_core::record::{Record, task_of};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{GroupName, Offset, Timestamp, TopicName};
 use pilgrimage_engine::queue::{Phase, Position, Settings, Status};
 use pilgrimage_node::node::Topic;
@@ -174,8 +175,11 @@ impl Listing<'_> {
     }
 
     async fn choose(&self, merge: &mut Merge) -> Result<Vec<(usize, Candidate)>, JobError> {
-        let (deadline, count, mut chosen) =
-            (Instant::now() + SEARCH_TIMEOUT, merge.0.len(), Vec::new());
+        let (deadline, count, mut chosen) = (
+            Instant::now() + tuning::deadline(SEARCH_TIMEOUT),
+            merge.0.len(),
+            Vec::new(),
+        );
         while chosen.len() < self.query.limit && merge.0.iter().any(Cursor::needs_step) {
             let cursors = merge.0.iter_mut().filter(|it| it.needs_step());
             let steps = Vec::from_iter(cursors.map(|it| self.step(it, count, deadline)));

@@ -13,6 +13,7 @@ use crate::coordinators::coordinator_request;
 use crate::queues::{QueuePartition, Queues, find, full};
 use pilgrimage_api::v1::{self, KeyBacklogs};
 use pilgrimage_core::tasks::boxed;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::GroupName;
 use pilgrimage_engine::queue::{KeyBacklog, KeyLimit};
 
@@ -91,7 +92,10 @@ impl Queues {
             Some((backlogs, uncounted)) => (backlogs, uncounted + unread),
             None => (Vec::from_iter(without_keys(partitions)), 0),
         };
-        let (wanted, deadline) = (backlogs.len(), Instant::now() + READ_TIMEOUT);
+        let (wanted, deadline) = (
+            backlogs.len(),
+            Instant::now() + tuning::deadline(READ_TIMEOUT),
+        );
         let reads = Vec::from_iter(backlogs.into_iter().map(|it| self.with_key(it, deadline)));
         let read: Vec<_> = stream::iter(reads).buffered(AT_ONCE).collect().await;
         let keys = Vec::from_iter(read.into_iter().flatten());

@@ -14,6 +14,7 @@ use crate::controller::control_loop::begin;
 use crate::node::rpc::{PartitionKey, ask};
 use crate::node::{Node, is_active};
 use pilgrimage_core::replication::slow::{self, Cause, Delays, HUNG_MS, Holds, Recovery, Slowness};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::NodeId;
 use pilgrimage_metadata::{CatalogEdit, NodeEntry, View};
 
@@ -161,7 +162,8 @@ impl Referee {
         let verdict = |id| {
             let slowness = slow::judge(id, delays, round_trip_ms);
             let slowness = slowness.filter(|it| it.cause != Cause::Network || !is_catching_up(id));
-            slowness.or_else(|| slow::disk_fault(id, delays))
+            let slowness = slowness.or_else(|| slow::disk_fault(id, delays));
+            slowness.filter(|it| it.cause == Cause::Full || tuning::has_deadlines())
         };
         judged.map(|node| (node.id, verdict(node.id))).collect()
     }
@@ -177,7 +179,8 @@ impl Referee {
     ) -> Option<NodeId> {
         let local = &controller.node;
         let own = verdicts.get(&local.id()).copied().flatten();
-        own.or_else(|| slow::hangs_alone(local.id(), delays, HUNG_MS / 2))?;
+        let hangs = slow::hangs_alone(local.id(), delays, HUNG_MS / 2);
+        own.or(hangs.filter(|_| tuning::has_deadlines()))?;
         let is_fast =
             |id| id != local.id() && is_active(view, id) && verdicts.get(&id) == Some(&None);
         let can_vote = |id| {

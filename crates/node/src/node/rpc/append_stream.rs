@@ -19,6 +19,7 @@ use super::client::{AskError, Peering, REQUEST_TIMEOUT};
 use super::frames::{Messages, StreamError, body, frame};
 use super::{Append, Ask};
 use pilgrimage_cluster::Lane;
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::NodeId;
 
 pub const APPEND_STREAM: &str = "/partition/append-stream";
@@ -78,7 +79,7 @@ impl Peering {
             let stopped = |_| AskError::Lost("the node is shutting down".into());
             answer.await.map_err(stopped)?
         };
-        let answered = tokio::time::timeout(REQUEST_TIMEOUT, answered).await;
+        let answered = tokio::time::timeout(tuning::deadline(REQUEST_TIMEOUT), answered).await;
         answered.map_err(|_| AskError::Lost("the request timed out".into()))?
     }
 
@@ -102,8 +103,12 @@ impl Peering {
         self.tasks.spawn("append-stream", async move {
             let streaming = async {
                 let (frames, outgoing) = mpsc::channel(QUEUED_FRAMES);
-                let opening =
-                    peer.stream(Lane::Bulk, APPEND_STREAM, body(outgoing), REQUEST_TIMEOUT);
+                let opening = peer.stream(
+                    Lane::Bulk,
+                    APPEND_STREAM,
+                    body(outgoing),
+                    tuning::deadline(REQUEST_TIMEOUT),
+                );
                 let opened = opening.await;
                 // It would keep the connection open after the node has moved to another address.
                 drop(peer);

@@ -14,6 +14,7 @@ use super::Ask;
 use super::append_stream::AppendStreams;
 use pilgrimage_cluster::{Body, Lane, Peer, PeerError, Peers, WireError, body_of, decode};
 use pilgrimage_core::tasks::{Tasks, boxed};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::{NodeId, Outcome};
 use pilgrimage_metadata::View;
 
@@ -108,7 +109,9 @@ impl Peering {
         let unknown = || AskError::NotSent("its address is not known".into());
         let peer = self.peer(node).ok_or_else(unknown)?;
         let body = request.map_err(|error| AskError::NotSent(error.to_string()))?;
-        Ok(peer.call(lane, path, body, REQUEST_TIMEOUT).await?)
+        Ok(peer
+            .call(lane, path, body, tuning::deadline(REQUEST_TIMEOUT))
+            .await?)
     }
 
     /// Nodes were heard to be at these addresses.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Peering, ask};
+use pilgrimage_core::tuning;
 use pilgrimage_core::types::NodeId;
 
 /// More than fits into an Ethernet frame.
@@ -27,7 +28,10 @@ impl Peering {
     /// As [`ping`](Self::ping). Without padding it costs less, but does not show whether large packets arrive.
     pub(crate) async fn ping_with(&self, node: NodeId, is_padded: bool, timeout: Duration) -> bool {
         let padding = [Bytes::from_static(if is_padded { PADDING } else { &[] })];
-        let response = tokio::time::timeout(timeout, self.ask(node, &Ping {}, &padding));
+        let response = tokio::time::timeout(
+            tuning::deadline(timeout),
+            self.ask(node, &Ping {}, &padding),
+        );
         matches!(response.await, Ok(Ok(_)))
     }
 }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::partition::{Ready, Upstream};
 use pilgrimage_core::replication::restore::awaits_election;
+use pilgrimage_core::tuning;
 
 impl Task {
     /// Takes one message in: at once what needs no log, for later what does.
@@ -297,7 +298,8 @@ impl Task {
         if leads {
             // From here on the log's records are this reign's, also those that are not synced yet.
             self.epochs.assign(record.leader_epoch, position.log_end);
-            let timing = Timing::default();
+            let mut timing = Timing::default();
+            timing.lag_max_ms = tuning::deadline_ms(timing.lag_max_ms);
             let now_ms = self.now_ms();
             let mut lead = Lead::new(Leader::new(
                 node,
