@@ -14,7 +14,7 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
         with:
@@ -28,10 +28,14 @@ jobs:
           # A pull request finds the cache of its base, so it saves none that could evict those of main.
           key: cargo-${{ runner.os }}-${{ github.event.pull_request.base.sha || github.sha }}
           restore-keys: cargo-${{ runner.os }}-
-      # As root: networks are cut and disks filled in namespaces of their own.
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
+      # As root: networks are cut and disks filled in namespaces of their own. A push may be released, so it runs every slice.
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run ${{ github.event_name == 'push' && 'all' || '' }}
       # The cache is saved by the runner's own user.
       - run: sudo chown -R "$USER" ~/.cache/pilgrimage ~/.cargo
+      - uses: actions/upload-artifact@v4
+        with:
+          name: passed
+          path: target/passed
 
   # The README's commands, for a user without root who has only Rust and a C compiler.
   newcomer:

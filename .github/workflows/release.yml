@@ -56,6 +56,11 @@ jobs:
         with:
           # The rule reads the history since the last tag.
           fetch-depth: 0
+      # The stamps of .ci/run all, without which nothing is released.
+      - uses: actions/download-artifact@v5
+        with:
+          name: passed
+          path: target/passed
       - name: Raise the version, tag it and push both
         id: release
         run: |
@@ -203,6 +208,7 @@ jobs:
           persist-credentials: false
       - uses: actions/download-artifact@v5
         with:
+          pattern: "!passed"
           path: dist
           merge-multiple: true
       - name: Publish the notes and the packages

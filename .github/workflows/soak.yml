@@ -53,4 +53,4 @@ jobs:
         with:
           init-shell: none
       # As root: networks are cut and disks filled in namespaces of their own.
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run soak "$PART"
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/soak "$PART"

@@ -1,20 +1,20 @@
-//! What `.ci/run` installs, on imitated machines. No real package manager is on their `PATH`.
+//! What `.ci/install` installs, on imitated machines. No real package manager is on their `PATH`.
 
 use std::fs;
 use std::process::{Command, Output};
 
 use crate::ROOT;
 
-/// An arm64 machine that lacks only MinIO. Its `.ci/test` prints the version of Node.js that it finds.
+/// An arm64 machine that lacks only MinIO.
 const MACHINE: &str = r#"
 stub() { printf '#!/bin/sh\n%s\n' "$2" >"$1"; chmod +x "$1"; }
 mkdir bin .ci
-cp "$ROOT"/.ci/{run,path.sh,install-conda,install-minio} .ci
+cp "$ROOT"/.ci/{install,path.sh,install-conda,install-minio} .ci
 for real in bash chmod cp dirname env flock ln mkdir realpath rm sha256sum touch; do
   ln -s "$(type -P $real)" bin
 done
 for present in apt-get cargo cc chromedriver chromium curl faketime git iptables-legacy jq kcat kill mvn npm \
-  promtool python3 rsync shellcheck ss strace sudo unzip zstd; do
+  promtool python3 shellcheck ss strace sudo unzip zstd; do
   stub bin/$present ''
 done
 stub bin/uname 'echo Linux aarch64'
@@ -23,17 +23,21 @@ stub bin/go 'echo go version go1.26.0'
 stub bin/javac 'echo javac 25.0.1'
 stub pinned-node 'echo v99.0.0'
 stub bin/micromamba 'echo "${9%%=*}" >>installed; mkdir -p "$5/bin"; cp pinned-node "$5/bin/node"'
-stub .ci/install-tools ''
-stub .ci/test 'node --version'
+install() {
+  .ci/install
+  .ci/install-minio >/dev/null
+  (source .ci/path.sh && node --version)
+}
 export PATH=$PWD/bin XDG_CACHE_HOME=$PWD/cache
-unset PILGRIMAGE_MINIO
+unset PILGRIMAGE_MINIO INSTALLED_TOOLS_ONLY
 "#;
 
-/// Changes the machine with a script and runs `.ci/run` twice. Also returns the packages from conda-forge.
+/// Changes the machine with a script and installs twice, each time printing the version of Node.js that tests
+/// then find. Also returns the packages from conda-forge.
 fn run_twice(change: &str) -> (Output, String) {
     let dir = tempfile::tempdir().unwrap();
     let output = Command::new("bash")
-        .args(["-ec", &format!("{MACHINE}{change}\n.ci/run\n.ci/run")])
+        .args(["-ec", &format!("{MACHINE}{change}\ninstall\ninstall")])
         .current_dir(dir.path())
         .env("ROOT", ROOT)
         .output()

@@ -1,6 +1,8 @@
 //! The documentation agrees with the repository: its links, tests, files, settings and metrics exist.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+#[path = "readme/guarantees.rs"]
+mod guarantees;
 #[path = "readme/metrics.rs"]
 mod metrics;
 
@@ -40,29 +42,6 @@ fn sources(dir: &Path, into: &mut Vec<PathBuf>) {
             into.push(path);
         }
     }
-}
-
-#[test]
-fn every_promise_names_tests_that_exist() {
-    let mut files = Vec::new();
-    for dir in ["src", "crates", "tests", "cli/src"] {
-        sources(&Path::new(ROOT).join(dir), &mut files);
-    }
-    let code: String = files
-        .iter()
-        .map(|path| fs::read_to_string(path).unwrap())
-        .collect();
-    let promises = read("src/docs/internals/verification.md");
-    let named: Vec<&str> = quoted(section(&promises, "## Guarantees and their tests"))
-        .into_iter()
-        .filter(|name| 3 < name.matches('_').count())
-        .collect();
-    let absent: Vec<&&str> = named
-        .iter()
-        .filter(|name| !code.contains(&format!("fn {name}(")))
-        .collect();
-    assert!(10 < named.len(), "{named:?}");
-    assert_eq!(absent, Vec::<&&str>::new());
 }
 
 /// The Markdown files of the repository.

@@ -283,7 +283,7 @@ fn every_crate_comes_from_crates_io_and_none_is_banned_or_known_to_be_defective(
     let crates = std::fs::read_dir(Path::new(ROOT).join("crates")).unwrap();
     let own: BTreeSet<String> = crates
         .map(|entry| entry.unwrap().file_name())
-        .chain(["cli", "model", "repository"].map(Into::into))
+        .chain(["benches", "cli", "model", "repository", "system-tests"].map(Into::into))
         .map(|name| format!("pilgrimage-{}", name.display()))
         .chain(["pilgrimage".to_owned()])
         .collect();

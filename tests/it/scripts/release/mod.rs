@@ -43,6 +43,7 @@ impl Repository {
              [[package]]\nname = \"log-cli\"\nversion = \"0.1.0\"\ndependencies = [\n \"log\",\n]\n",
         );
         repository.write("CHANGELOG.md", CHANGELOG);
+        repository.write(".gitignore", "/target\n");
         repository.git(&["add", "."]);
         repository.commit("chore: begin");
         repository
@@ -83,7 +84,18 @@ impl Repository {
         text(&output.stdout)
     }
 
+    /// Leaves the stamp of `.ci/run all` for the committed files.
+    fn pass_all_tests(&self) {
+        let tree = self.git(&["rev-parse", "HEAD^{tree}"]);
+        self.write(&format!("target/passed/{}-0/all", tree.trim()), "");
+    }
+
     fn release(&self, options: &[&str]) -> Output {
+        self.pass_all_tests();
+        self.release_as_it_is(options)
+    }
+
+    fn release_as_it_is(&self, options: &[&str]) -> Output {
         let script = Path::new(ROOT).join(".ci/release");
         isolated(
             Command::new("bash")
@@ -470,9 +482,26 @@ fn the_commit_and_its_tag_are_pushed_together_or_not_at_all() {
 }
 
 #[test]
+fn files_that_have_not_passed_every_test_are_not_released() {
+    let repository = Repository::released();
+    repository.pass_all_tests();
+    repository.write("src/lib.rs", "// Untested.\n");
+    repository.git(&["commit", "--quiet", "--all", "--message", "fix: a"]);
+    let before = repository.state();
+    let refused = repository.release_as_it_is(&[]);
+    assert!(text(&refused.stderr).contains("run .ci/run all"));
+    assert_eq!(
+        (refused.status.code(), repository.state()),
+        (Some(1), before)
+    );
+    assert!(repository.release_as_it_is(&["--dry-run"]).status.success());
+}
+
+#[test]
 fn the_workflow_learns_the_tag() {
     let repository = Repository::released();
     let outputs = tempfile::NamedTempFile::new().unwrap();
+    repository.pass_all_tests();
     let run = || {
         let script = Path::new(ROOT).join(".ci/release");
         let done = Command::new("bash")
@@ -548,8 +577,8 @@ fn this_workspace_has_the_shape_that_a_release_rewrites() {
         .collect();
     let libraries = 1 + fs::read_dir(here.join("crates")).unwrap().count();
     assert_eq!(expected.len(), libraries, "each is pinned: {expected:#?}");
-    // The workspace's version, and in the lock file the libraries, the CLI, the model and this package.
-    expected.extend(vec!["version = \"1.0.0\""; 1 + libraries + 3]);
+    // The workspace's version, and in the lock file the libraries, the CLI, the benchmarks and three packages of tests.
+    expected.extend(vec!["version = \"1.0.0\""; 1 + libraries + 5]);
     let expected = expected.into_iter().flat_map(pair).collect();
     assert_eq!(sorted(changed), sorted(expected));
 }

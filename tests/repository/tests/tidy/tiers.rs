@@ -18,38 +18,18 @@ fn cargo(line: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn last_line(path: &str) -> Vec<String> {
-    let text = std::fs::read_to_string(format!("{ROOT}/{path}")).unwrap();
-    let words = text.lines().last().unwrap().split_whitespace();
-    words.map(str::to_owned).collect()
-}
-
+/// Cargo leaves such a target out of `cargo test`, and out of `cargo clippy --all-targets`.
 #[test]
-fn the_gate_adds_exactly_the_targets_that_cargo_test_leaves_out() {
+fn no_manifest_turns_off_the_tests_or_benchmarks_of_a_target() {
     let workspace: Value = cargo("metadata --no-deps --format-version=1")
         .parse()
         .unwrap();
-    let defaults = workspace["workspace_default_members"].as_array().unwrap();
-    let command = last_line(".ci/test");
-    let (mut left_out, mut tested) = (BTreeSet::new(), Vec::new());
     for package in workspace["packages"].as_array().unwrap() {
-        let is_default = defaults.contains(&package["id"]);
-        for target in package["targets"].as_array().unwrap() {
-            let runs = target["test"] == true && is_default;
-            if target["kind"][0] == "test" && !runs {
-                left_out.insert(target["name"].as_str().unwrap());
-            } else if target["kind"][0] != "test" && runs {
-                let name = package["name"].as_str().unwrap();
-                tested.push(name.trim_start_matches("pilgrimage-"));
-            }
-        }
+        let path = package["manifest_path"].as_str().unwrap();
+        let manifest = std::fs::read_to_string(path).unwrap();
+        let hides = |line| ["test = false", "bench = false"].contains(&line);
+        assert!(!manifest.lines().any(hides), "{path}");
     }
-    tested.sort_unstable();
-    let filter = format!("package(/^pilgrimage-({})$/)'", tested.join("|"));
-    let script = std::fs::read_to_string(format!("{ROOT}/.ci/test")).unwrap();
-    assert!(script.contains(&filter), "{filter}");
-    let named = command.windows(2).filter(|pair| pair[0] == "--test");
-    assert_eq!(BTreeSet::from_iter(named.map(|pair| &*pair[1])), left_out);
 }
 
 #[test]
@@ -61,12 +41,8 @@ fn every_ignored_test_is_run_by_the_gate_or_the_soak() {
     for source in &sources {
         let mut lines = source.text.lines().map(str::trim);
         while let Some(mark) = lines.find(|line| line.starts_with("#[ignore")) {
-            let is_gate = match source.path.starts_with("tests/it/") {
-                true => mark == "#[ignore = \"needs root\"]",
-                false => {
-                    mark.starts_with("#[ignore = \"gate: ") && source.path.starts_with("crates/")
-                }
-            };
+            let is_gate =
+                source.path.starts_with("tests/it/") && mark == "#[ignore = \"needs root\"]";
             let is_soak = mark.starts_with("#[ignore = \"soak: ");
             assert!(is_gate || is_soak, "{}: {mark}", source.path);
             // The scripts select marked tests by name, and would take a namesake out of the gate.
@@ -77,21 +53,25 @@ fn every_ignored_test_is_run_by_the_gate_or_the_soak() {
         }
     }
     assert_ne!(checked, 0);
-    assert_eq!(last_line(".ci/soak-parts.txt")[2..], ["all()"]);
+    let parts = std::fs::read_to_string(format!("{ROOT}/.ci/soak-parts.txt")).unwrap();
+    assert!(parts.ends_with(" all()\n"));
 }
 
 #[test]
-fn tests_select_the_same_features_as_cargo_run() {
+fn cargo_run_cargo_test_and_the_system_tests_select_the_same_features() {
     let features = |options: &str| {
         let tree = cargo(&format!(
             "tree --locked --prefix=none --format={{p}}:{{f}} {options}"
         ));
         BTreeSet::from_iter(tree.lines().map(|line| line.replace(" (*)", "")))
     };
-    let (run, test) = (features("--edges=no-dev"), features("--workspace"));
-    let rebuilt = Vec::from_iter(run.difference(&test));
-    assert!(
-        rebuilt.is_empty(),
-        "turn on the features that tests add to these in cli/Cargo.toml: {rebuilt:#?}"
-    );
+    let all = features("--workspace");
+    for selection in ["--edges=no-dev", "--edges=normal,build,dev"] {
+        let selected = features(selection);
+        let rebuilt = Vec::from_iter(selected.difference(&all));
+        assert!(
+            rebuilt.is_empty(),
+            "turn on the features that other packages add to these in cli/Cargo.toml: {rebuilt:#?}"
+        );
+    }
 }
