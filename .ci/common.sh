@@ -7,6 +7,11 @@ source .ci/path.sh
 # A CI job has a new clone, so it keeps the built dependencies in the cache. It has no use for incremental builds.
 if [[ -v CI ]]; then
   export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$cache/target} CARGO_INCREMENTAL=0
+  # Cargo goes by the times of files, and would take another clone's newer build for that of this one.
+  if [[ $(readlink "$CARGO_TARGET_DIR/checkout") != "$PWD" ]]; then
+    [[ ! -d $CARGO_TARGET_DIR ]] || cargo clean --workspace --quiet
+    mkdir -p "$CARGO_TARGET_DIR" && ln -sfn "$PWD" "$CARGO_TARGET_DIR/checkout"
+  fi
 fi
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 
@@ -37,6 +42,6 @@ run_tests() {
     echo "The tests that need root are skipped."
     filter="($filter) - ($privileged)"
   fi
-  cargo build --locked --quiet &&
+  cargo build --package pilgrimage-cli --locked --quiet &&
     PILGRIMAGE_BIN=$target/debug/pilgrimage cargo nextest run --locked --run-ignored all -E "$filter" "$@"
 }

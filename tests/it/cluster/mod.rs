@@ -48,7 +48,7 @@ use pilgrimage::types::{Partition, TopicName, TopicPatch};
 use crate::support::cluster::Cluster;
 pub(crate) use crate::support::drill_topic::PARTITIONS;
 use crate::support::drill_topic::read_all;
-use crate::support::{Node, command, wait_until};
+use crate::support::{Node, command, keep_deadlines, wait_until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_written_through_one_node_is_read_through_every_other_at_once() {
@@ -77,6 +77,7 @@ async fn what_is_written_through_one_node_is_read_through_every_other_at_once() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_all_start_again_without_being_told_whom_to_join_gossip_again() {
+    keep_deadlines();
     let mut cluster = Cluster::start().await;
     cluster.kill(&[0, 1, 2]);
     cluster.joins = false;

@@ -191,6 +191,7 @@ mod lost_coordinators {
     use crate::clients::listed::{assert_listed, one_test_each, printed_list};
 
     fn run(case: &str) {
+        crate::support::keep_deadlines();
         super::run(&["lost_coordinators", case]);
     }
 

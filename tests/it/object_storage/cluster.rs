@@ -8,7 +8,7 @@ use serde_json::json;
 use super::api::{OBJECT, VALUE_BYTES, assert_records, read_path};
 use super::site::{Member, Site};
 use crate::support::api::list;
-use crate::support::{INTERVAL, eventually, require};
+use crate::support::{INTERVAL, eventually, keep_deadlines, require};
 
 /// Several upload intervals, and more than the interval at which retention runs.
 const IDLE: Duration = INTERVAL.saturating_mul(4);
@@ -86,6 +86,7 @@ async fn new_replicas_copy_only_the_tail_and_then_the_idle_cluster_writes_only_h
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreplicated_topic_is_recovered_from_the_bucket_after_its_disk_is_lost() {
+    keep_deadlines();
     let site = Site::with_directory();
     let mut nodes = site.cluster(3, "").await;
     let one = nodes[0].api.clone();

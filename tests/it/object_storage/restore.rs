@@ -69,6 +69,7 @@ async fn three_encrypted_nodes_are_restored_with_everything_they_had() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_node_scales_to_zero_and_resumes_without_loss() {
+    keep_deadlines();
     let mut site = Site::with_minio().await;
     site.upload_interval = "1h";
     let mut node = site.start("one", "").await;

@@ -9,10 +9,11 @@ use super::api::{OBJECT, assert_records, records};
 use super::proxy::Proxy;
 use super::site::Site;
 use crate::support::fake_clock::FakeClock;
-use crate::support::{eventually, require, within};
+use crate::support::{eventually, keep_deadlines, require, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn founding_offload_backup_shutdown_and_restore_outlast_throttling() {
+    keep_deadlines();
     let (site, proxy) = Proxy::site().await;
     proxy.throttle_from("/owner/");
     let mut node = site.start("one", "").await;
@@ -92,6 +93,7 @@ async fn a_backlog_of_records_and_transactions_gets_up_a_slow_link() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_age_of_the_restore_point_grows_if_there_has_never_been_one() {
+    keep_deadlines();
     let (mut site, proxy) = Proxy::site().await;
     let store = site.store.take();
     let mut node = site.start("one", "").await;

@@ -35,7 +35,9 @@ impl Gate {
         let mut bash = Command::new("bash");
         bash.args([
             "-ec",
-            &format!("unset GATE_SECONDS; PATH=$PWD/target:$PATH\n{script}"),
+            &format!(
+                "unset CI CARGO_TARGET_DIR GATE_SECONDS SUDO_UID; PATH=$PWD/target:$PATH\n{script}"
+            ),
         ]);
         let status = bash.current_dir(&self.0).env("ROOT", ROOT).status();
         status.unwrap().success()
@@ -93,6 +95,21 @@ fn a_failed_check_ends_the_gate_and_a_failed_install_precedes_the_tests() {
         let line = format!("echo '{failing}' >target/failing; .ci/run");
         assert_eq!(Gate::new().run(&line), (false, vec!["check".to_owned()]));
     }
+}
+
+#[test]
+fn a_signal_during_a_slice_ends_the_run_and_the_next_one_continues_there() {
+    let gate = Gate::new();
+    let interrupt = r#"echo '[ $1 = --core ] || [ ! -e target/signal ] || kill $PPID' >>.ci/test"#;
+    let line = format!("{interrupt}; touch target/signal; .ci/run all >target/output");
+    let (has_passed, steps) = gate.run(&line);
+    assert_eq!((has_passed, steps.len()), (false, 4));
+    assert!(gate.shell("grep 'in all: interrupted' target/output"));
+    let (has_passed, rest) = gate.run("rm target/signal; .ci/run all");
+    assert_eq!(
+        (has_passed, rest.len(), &rest[0]),
+        (true, SLICES, &steps[3])
+    );
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 static ARE_KEPT: AtomicBool = AtomicBool::new(false);
 
 /// Gives their deadlines to the nodes that this test starts from now on. A test needs them if it pauses a node, slows
-/// or cuts a link, a disk or a store, or leaves the cluster without a quorum or a partition without a leader.
+/// or cuts a link, a disk or a store, or leaves the cluster without a quorum or a partition without enough replicas.
 pub fn keep_deadlines() {
     ARE_KEPT.store(true, Ordering::Relaxed);
 }

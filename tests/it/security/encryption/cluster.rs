@@ -2,6 +2,8 @@
 
 use super::*;
 
+use crate::support::keep_deadlines;
+
 /// Stops a node and starts it again with this key file.
 async fn restart(site: &Site, nodes: &mut Vec<Node>, index: usize, key: Option<&str>) {
     let mut old = nodes.remove(index);
@@ -25,6 +27,7 @@ async fn wait_in_sync(node: &Node) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_cluster_switches_it_on_and_replaces_its_master_key() {
+    keep_deadlines();
     let site = Site::new();
     let keys = ["one.key", "two.key", "three.key"];
     let copy_key = |to: &str| std::fs::copy(site.path(KEY), site.path(to)).unwrap();

@@ -39,17 +39,41 @@ fn functions(folders: &[&str]) -> (BTreeSet<String>, BTreeSet<String>) {
     (gate, soak)
 }
 
+/// The full names of the core's tests.
+fn core() -> Vec<String> {
+    let config = read(".config/nextest.toml");
+    let (_, profile) = config.split_once("[profile.core]").unwrap();
+    let entries = profile.split("'''").nth(1).unwrap().split("test(=").skip(1);
+    let name = |entry: &str| entry.split_once(')').unwrap().0.to_owned();
+    entries.map(name).collect()
+}
+
+/// Nextest says nothing about a name that matches no test.
+#[test]
+fn every_test_of_the_core_is_in_the_module_that_its_name_gives() {
+    let (_, soak) = functions(&["tests/it"]);
+    for test in core() {
+        let (module, name) = test.rsplit_once("::").unwrap();
+        let folder = Path::new(ROOT)
+            .join("tests/it")
+            .join(module.replace("::", "/"));
+        // A macro may have declared the last module, and the test.
+        let files = (folder.ancestors().take(2))
+            .flat_map(|it| [it.with_extension("rs"), it.join("mod.rs")]);
+        let text = files.into_iter().find_map(|it| fs::read_to_string(it).ok());
+        let text = text.unwrap_or_default();
+        let mut words = text.split(|it: char| !it.is_alphanumeric() && it != '_');
+        assert!(words.any(|it| it == name) && !soak.contains(name), "{test}");
+    }
+}
+
 #[test]
 fn every_promise_names_tests_that_exist_and_one_that_the_gate_always_runs() {
-    let (page, config) = (
-        read("src/docs/internals/verification.md"),
-        read(".config/nextest.toml"),
-    );
+    let page = read("src/docs/internals/verification.md");
     let (unit, unit_soak) = functions(&["src", "crates", "cli/src", "tests/smoke"]);
     let (system, system_soak) = functions(&["tests/it"]);
-    let (_, core) = config.split_once("[profile.core]").unwrap();
-    let core = core.split("'''").nth(1).unwrap();
-    let is_in_core = |name| system.contains(name) && core.contains(&format!("::{name})"));
+    let core = core();
+    let is_in_core = |name| core.iter().any(|it| it.rsplit("::").next() == Some(name));
 
     let guarantees = guarantees(&page);
     assert!(50 < guarantees.len(), "{guarantees:?}");

@@ -18,13 +18,17 @@ fn cargo(line: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Cargo leaves such a target out of `cargo test`, and out of `cargo clippy --all-targets`.
 #[test]
-fn no_manifest_turns_off_the_tests_or_benchmarks_of_a_target() {
+fn cargo_test_leaves_out_only_the_system_tests_and_the_benchmarks() {
     let workspace: Value = cargo("metadata --no-deps --format-version=1")
         .parse()
         .unwrap();
+    let defaults = workspace["workspace_default_members"].as_array().unwrap();
     for package in workspace["packages"].as_array().unwrap() {
+        let name = package["name"].as_str().unwrap();
+        let is_apart = ["pilgrimage-benches", "pilgrimage-system-tests"].contains(&name);
+        assert_eq!(defaults.contains(&package["id"]), !is_apart, "{name}");
+        // These would also hide a target from `cargo clippy --all-targets`.
         let path = package["manifest_path"].as_str().unwrap();
         let manifest = std::fs::read_to_string(path).unwrap();
         let hides = |line| ["test = false", "bench = false"].contains(&line);
