@@ -437,7 +437,7 @@ impl Reader {
         if handle.reader().last_stable_offset() <= from && !handle.role().caught_up {
             let mut roles = handle.roles();
             let settled = roles.wait_for(|role| role.caught_up || !role.leads);
-            let _ = tokio::time::timeout(tuning::deadline(SETTLING), settled).await;
+            let _ = tokio::time::timeout(SETTLING, settled).await;
             let role = handle.role();
             if !role.leads {
                 return Err(NotLeader {

@@ -157,7 +157,7 @@ fn with_newer_record(
 /// How the partitions stand that are led here.
 async fn led_here(topic: &Topic) -> Vec<PartitionStatus> {
     let mut led = Vec::new();
-    let until = Instant::now() + tuning::deadline(SETTLING);
+    let until = Instant::now() + SETTLING;
     for (index, place) in topic.partitions.iter().enumerate() {
         let Some(handle) = place.hosted.as_ref().filter(|handle| handle.role().leads) else {
             continue;
@@ -292,7 +292,7 @@ impl Topics {
 
     /// How all partitions of these topics stand, as their leaders say.
     async fn statuses(&self, topics: &[Arc<Topic>]) -> Vec<Vec<PartitionStatus>> {
-        let until = Instant::now() + tuning::deadline(SETTLING);
+        let until = Instant::now() + SETTLING;
         let mut heard = self.heard_of(topics).await;
         // Who has just been made a leader may not have heard of that.
         let lacks = |heard: &Statuses| {

@@ -34,7 +34,7 @@ impl Patience {
             suspect: 3 * round_trip.get().as_millis() as Millis,
             probes: 3,
             silence: tuning::deadline_ms(5_000),
-            start: tuning::deadline_ms(30_000),
+            start: 30_000,
             flaps: 3,
         }
     }
