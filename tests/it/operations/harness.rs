@@ -19,10 +19,9 @@ async fn without_deadlines_a_cluster_waits_for_a_paused_node_and_replaces_a_kill
     let caller = cluster.caller((controller + 1) % NODES);
     caller.create("t", json!({"partitions": 3})).await;
     cluster.settled(&"t".parse().unwrap()).await;
-    let write = async |topic: &str| {
+    let write = async || {
         let records = (0..3).map(|partition| json!({"partition": partition, "value": 1}));
-        let path = format!("/v1/topics/{topic}/records");
-        caller.post(&path, records.collect()).await.success();
+        caller.post("/v1/topics/t/records", records.collect()).await
     };
 
     let process = Pid::from_raw(cluster.pid(controller).try_into().unwrap()).unwrap();
@@ -32,13 +31,15 @@ async fn without_deadlines_a_cluster_waits_for_a_paused_node_and_replaces_a_kill
         wait_until("the pause", || async { PAUSE < paused.elapsed() }).await;
         cluster.resume(controller);
     };
-    tokio::join!(write("t"), caller.topic("new", &["a"]), resume);
+    let (written, ..) = tokio::join!(write(), caller.topic("new", &["a"]), resume);
+    written.success();
     assert_eq!(cluster.controller().await, controller);
     let logs = String::from_iter((0..NODES).map(|node| cluster.log(node)));
     assert!(!logs.contains("declared dead"), "{logs}");
 
     cluster.kill(&[controller]);
-    write("t").await;
+    // A write that was already on its way to the killed node has an unknown outcome.
+    wait_until("a write", || async { write().await.is_success() }).await;
 }
 
 #[tokio::test]
