@@ -42,6 +42,6 @@ run_tests() {
     echo "The tests that need root are skipped."
     filter="($filter) - ($privileged)"
   fi
-  cargo build --package pilgrimage-cli --locked --quiet &&
+  cargo build --locked --quiet &&
     PILGRIMAGE_BIN=$target/debug/pilgrimage cargo nextest run --locked --run-ignored all -E "$filter" "$@"
 }
